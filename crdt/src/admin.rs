@@ -32,7 +32,7 @@ use crate::base::time::WallTime;
 use crate::charter::{
     Accepted, Charter, Draft, Grant, InviteState, Right, StatementBody, Succession, covers,
 };
-use crate::protocol::membership::SightingRecord;
+use crate::protocol::membership::StoredMember;
 use crate::store::Table;
 use crate::store::tables::{SpaceIndex, SpaceRecord};
 use crate::store::{StoreError, StoreRead};
@@ -187,11 +187,11 @@ impl<'a> Planner<'a> {
             let row =
                 self.store.value(Table::Sightings, &[self.index.all().as_slice(), &member.0].concat())?;
             let sighting =
-                row.map(|row| crate::store::tables::record::<SightingRecord>(&row, "sighting record"));
-            let last = sighting.transpose()?.and_then(|sighting| sighting.beacon);
+                row.map(|row| crate::store::tables::record::<StoredMember>(&row, "sighting record"));
+            let last = sighting.transpose()?.and_then(|sighting| sighting.heartbeat);
             // Without a readable heartbeat, only the time of the write-off shows whether the member has returned.
             let last = last.and_then(|bytes| {
-                crate::base::codec::decode::<crate::protocol::membership::Beacon>(&bytes, "heartbeat").ok()
+                crate::base::codec::decode::<crate::protocol::membership::Heartbeat>(&bytes, "heartbeat").ok()
             });
             let counter = last.map_or(0, |last| last.counter);
             markers.push(Accepted::write_off(

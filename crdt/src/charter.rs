@@ -72,7 +72,7 @@ pub(crate) use statement::decode_tips;
 use crate::base::codec::Signable;
 use crate::base::id::{AuthorKey, DocumentName, SpaceId, StatementId};
 use crate::base::identity::{BadSignature, Identity};
-use crate::base::limits::{STATEMENT_TIPS_TOLD_MAX, TIPS_MAX};
+use crate::base::limits::{STATEMENT_TIPS_SENT_MAX, TIPS_MAX};
 use crate::base::time::WallTime;
 
 /// The outcome of inserting a statement.
@@ -378,11 +378,10 @@ impl Charter {
         positions.into_iter().map(|position| self.graph.statement(position)).collect()
     }
 
-    /// Returns the tips to advertise to a peer, sorted, at most [`STATEMENT_TIPS_TOLD_MAX`]. A peer that has all of
+    /// Returns the tips to advertise to a peer, sorted, at most [`STATEMENT_TIPS_SENT_MAX`]. A peer that has all of
     /// them has this charter.
-    #[doc(alias = "advertised_tips")]
-    pub fn told_tips(&self) -> Vec<StatementId> {
-        self.graph.tips(STATEMENT_TIPS_TOLD_MAX)
+    pub fn advertised_tips(&self) -> Vec<StatementId> {
+        self.graph.tips(STATEMENT_TIPS_SENT_MAX)
     }
 
     /// Returns the statements that a peer with `tips` lacks: those in effect outside the closure of `tips`, in causal

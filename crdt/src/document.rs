@@ -80,14 +80,14 @@ pub use snapshot::through_snapshot;
 
 pub use annotation::{Annotation, AnnotationError};
 pub(crate) use annotation::{Annotations, SeqRange};
-pub use apply::{Poison, PoisonReason, RULES};
+pub use apply::{RejectedChange, RejectionReason, VALIDATION_VERSION};
 pub use blame::{BlamePage, BlameRange, Blamed, TextPart};
 pub(crate) use canonical::check_form;
 pub use canonical::{CanonicalError, canonical};
 pub(crate) use capacity::{fits, has_capacity, live_percent_used, percent_used};
 pub use compare::{Difference, compare};
 pub use conflicts::{Conflict, ConflictValue};
-pub use describe::{Deed, TOLD_OPS_MAX, Telling, Told};
+pub use describe::{ChangeDescription, DESCRIBED_OPS_MAX, OperationDescription, OperationKind};
 pub use edit::{Commit, Edit, EditError, Edited, LocalChange};
 pub use file::{AutomergeFileError, read_automerge_file};
 pub(crate) use index::OP_BYTES;

@@ -7,7 +7,7 @@
 //! A failed commit may or may not be durable. The replica then reloads its state from the store, and the next local
 //! write starts a new incarnation. Until a commit succeeds, requests from peers run in a separate transaction.
 //!
-//! Sockets and threads belong to the *shell*, the program that drives the replica. [`Screener`] *screens* incoming
+//! Sockets and threads belong to the *shell*, the program that drives the replica. [`MessageValidator`] *screens* incoming
 //! messages before the step, on any thread: it decrypts and decodes them and verifies their signatures.
 //!
 //! # Source layout
@@ -28,7 +28,7 @@
 //! - `state`: the spaces, and the working state of one step.
 //! - `status`: builds the reports on the node and its spaces.
 //!
-//! [`Screener`]: crate::protocol::gossip::Screener
+//! [`MessageValidator`]: crate::protocol::gossip::MessageValidator
 
 mod authority;
 mod core;

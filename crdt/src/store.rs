@@ -267,14 +267,12 @@ impl WriteBatch {
     }
 
     /// Marks the batch as freeing space, so that a full store may use its reserve to commit it.
-    #[doc(alias = "free_space")]
-    pub fn make_room(&mut self) {
+    pub fn free_space(&mut self) {
         self.makes_room = true;
     }
 
     /// Returns true if the batch is marked as freeing space.
-    #[doc(alias = "frees_space")]
-    pub fn makes_room(&self) -> bool {
+    pub fn frees_space(&self) -> bool {
         self.makes_room
     }
 }

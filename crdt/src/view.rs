@@ -17,9 +17,9 @@ mod built;
 mod cache;
 pub(crate) mod corrections;
 mod hidden;
-mod kept_out;
 mod large;
 pub(crate) mod peek;
+mod quarantine;
 mod queries;
 mod reader;
 mod replay;
@@ -40,12 +40,14 @@ pub use hidden::HiddenChange;
 pub(crate) use hidden::{
     Cause, Choice, Hidden, OverdueEdits, Rewritten, ShownEdits, preview, quarantine_rows,
 };
-pub use kept_out::{ForkPlace, KeptFork, KeptOut, KeptOutCounts, KeptOutDocument, KeptOutWriter};
 pub use large::LargeDocuments;
 pub use peek::peek;
 pub(crate) use peek::peek_replayed;
 pub use peek::{is_conflict_free, peek_short};
 pub use preview::{Preview, preview_readmission};
+pub use quarantine::{
+    ForkPlace, KeptFork, QuarantineCounts, QuarantinedChange, QuarantinedDocument, QuarantinedWriter,
+};
 pub use queries::{count_overdue, has_bases, has_unreported_corrections, may_have_had_other_value};
 pub use reader::{ChangeFilter, ChangedPage, DocumentPage, ExportedHistory, LongDocument, ReadFault, Reader};
 pub use tiny::TinyDocuments;

@@ -80,7 +80,7 @@ impl<S: Store> Driver<S> {
         self.read_names();
         // The first step names the members. No topic may be announced for lack of them.
         self.outlet.network.set_topic_members(Vec::new());
-        self.outlet.release(self.replica.standing_outputs());
+        self.outlet.release(self.replica.startup_outputs());
         self.report_size();
         let mut drop_idle_at = Instant::now() + DROP_IDLE_EVERY;
         loop {
@@ -157,7 +157,7 @@ impl<S: Store> Driver<S> {
 fn brings_names(output: &Output) -> bool {
     match output {
         Output::MemberChanged { change, .. } => {
-            !change.is_doubt() && !crate::monitoring::logging::knows_name(change.author)
+            !change.is_suspicion() && !crate::monitoring::logging::knows_name(change.author)
         }
         output => matches!(output, Output::Members(_)),
     }
@@ -184,7 +184,7 @@ fn kinds(inputs: &[Input]) -> [(&'static str, u64); 4] {
         let kind = match input {
             Input::Local { .. } => 0,
             Input::Gossip { .. } => 1,
-            Input::Asked { .. } | Input::Answered { .. } => 2,
+            Input::Request { .. } | Input::Response { .. } => 2,
             _ => 3,
         };
         kinds[kind].1 += 1;
@@ -201,7 +201,7 @@ mod tests {
     use starling_crdt::base::identity::Identity;
     use starling_crdt::base::seal::EpochKey;
     use starling_crdt::charter::Label;
-    use starling_crdt::replica::{DocumentChange, LocalRequest, Note, Options, RequestTicket};
+    use starling_crdt::replica::{DocumentChange, LocalRequest, LogEvent, Options, RequestTicket};
     use starling_crdt::store::MemoryStore;
     use starling_crdt::view::Reader;
     use tokio::runtime::Runtime;
@@ -261,9 +261,9 @@ mod tests {
             position: Position { store, commit: 9 },
             deleted: false,
         };
-        let fault = Note::StoreFault { error: StoreError::Full };
+        let fault = LogEvent::StoreFault { error: StoreError::Full };
         let topic = Topic([1; 32]);
-        for trigger in [Output::Note(fault), Output::Subscribe(topic), Output::Unsubscribe(topic)] {
+        for trigger in [Output::LogEvent(fault), Output::Subscribe(topic), Output::Unsubscribe(topic)] {
             outlet.release(vec![Output::Changed(change.clone()), trigger]);
             let batch_sizes = [changes.try_recv(), changes.try_recv()].map(|step| step.expect("told").len());
             assert_eq!(batch_sizes, [0, 1]);
@@ -273,8 +273,8 @@ mod tests {
     #[test]
     fn inputs_are_counted_by_kind() {
         let peer = AuthorKey([1; 32]);
-        let answered = || Input::Answered { peer, id: 1, answer: Err("gone".to_owned()) };
-        let given_up = Input::GivenUp { ticket: RequestTicket(1), space: None };
+        let answered = || Input::Response { peer, id: 1, answer: Err("gone".to_owned()) };
+        let given_up = Input::Cancelled { ticket: RequestTicket(1), space: None };
         let counted = kinds(&[answered(), Input::PeerDown { peer }, answered(), given_up]);
         assert_eq!(counted, [("request", 0), ("gossip", 0), ("exchange", 2), ("other", 2)]);
     }

@@ -26,7 +26,7 @@ use std::{collections::BTreeMap, time::Duration};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use starling_api::{Code, Heads, Problem};
 use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
-use starling_crdt::document::{Document, Json, Poison, ReadError};
+use starling_crdt::document::{Document, Json, ReadError, RejectedChange};
 use starling_crdt::store::StoreError;
 use starling_crdt::store::tables::DocumentRecord;
 use starling_crdt::view::{ReadFault, Reader};
@@ -51,7 +51,7 @@ const PAGE_TIME_MAX: Duration = Duration::from_secs(5);
 pub type Inspected<T> = Result<T, Box<Problem>>;
 
 /// Changes that could not be built into their documents, to be reported to the node.
-pub type Unbuilt = Vec<(DocumentName, Vec<Poison>)>;
+pub type Unbuilt = Vec<(DocumentName, Vec<RejectedChange>)>;
 
 /// Inspects the documents of one space.
 pub struct Inspector<'a> {

@@ -69,7 +69,7 @@ pub(crate) use connections::listen::probe_listeners;
 pub(crate) use connections::seed_hosts::{direct_seeds, sweep_seeds};
 pub use event::{DialFailure, Discovery, Event, Offence, RequestFailure};
 pub use handle::{NetworkHandle, SendError};
-pub use liveness::Patience;
+pub use liveness::Timeouts;
 pub use stats::counters::NetworkCounts;
 #[cfg(test)]
 pub(crate) use stats::diagnostics::FailingSync;
@@ -123,7 +123,7 @@ pub struct NetworkConfig {
     /// Connection limits.
     pub connections: ConnectionLimits,
     /// Timeouts for unresponsive connections.
-    pub patience: Patience,
+    pub timeouts: Timeouts,
     /// Name and version shown to peers, such as `starling/0.1.0`.
     pub agent: String,
     /// Per-peer byte counters. Keep a clone to read them.
@@ -140,7 +140,7 @@ impl NetworkConfig {
             advertise: Vec::new(),
             mdns: false,
             connections: ConnectionLimits::default(),
-            patience: Patience::SHORT,
+            timeouts: Timeouts::SHORT,
             agent: concat!("starling/", env!("CARGO_PKG_VERSION")).to_owned(),
             traffic: TrafficByPeer::default(),
             link: Link::default(),

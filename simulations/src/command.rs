@@ -23,7 +23,7 @@ pub use processes::ProcessesArgs;
 pub use run::{RunArgs, Seeds};
 pub use shrink::ShrinkArgs;
 
-use crate::scenario::Complaint;
+use crate::scenario::Diagnostic;
 
 pub use self::shrinker::{ShrinkError, shrunk};
 
@@ -152,7 +152,7 @@ impl Console<'_> {
     }
 
     /// Prints a scenario's errors and returns `code`.
-    fn complain(&mut self, code: u8, complaints: &[Complaint]) -> io::Result<u8> {
+    fn complain(&mut self, code: u8, complaints: &[Diagnostic]) -> io::Result<u8> {
         complaints.iter().try_for_each(|complaint| writeln!(self.err, "{complaint}"))?;
         Ok(code)
     }

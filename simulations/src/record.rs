@@ -64,7 +64,7 @@ pub struct RunRecord {
     pub violations: Vec<Violation>,
     /// The scenario's expectations and their measured values.
     #[serde(default)]
-    pub expectations: Vec<Judged>,
+    pub expectations: Vec<Expectation>,
     /// The number of checks of each property.
     #[serde(default)]
     pub properties: Vec<PropertyCount>,
@@ -75,7 +75,7 @@ pub struct RunRecord {
     pub faults: Vec<FaultRecord>,
     /// The intervals during which partitions were active.
     #[serde(default)]
-    pub bands: Vec<Band>,
+    pub bands: Vec<PartitionSpan>,
     /// Counts of attempted writes, by outcome.
     pub writes: Writes,
     /// Durations and the event count.
@@ -157,9 +157,8 @@ pub struct Violation {
 }
 
 /// An expectation and its measured value.
-#[doc(alias = "expectation")]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Judged {
+pub struct Expectation {
     /// Its key in the file, such as `converges_within`.
     pub name: String,
     /// The limit, as written in the file.
@@ -242,9 +241,8 @@ pub struct FaultSpan {
 }
 
 /// An interval during which a partition was active.
-#[doc(alias = "partition")]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Band {
+pub struct PartitionSpan {
     /// The fault that caused it.
     pub fault: u32,
     /// The start time.
@@ -269,7 +267,7 @@ pub struct Release {
     pub at_us: u64,
 }
 
-impl Band {
+impl PartitionSpan {
     /// Returns true if it isolates each of its nodes: it has only one side, or the shape `isolate`.
     pub(crate) fn isolates(&self) -> bool {
         self.sides.len() == 1 || self.words.starts_with("isolate")
@@ -447,7 +445,7 @@ impl Verdict {
     }
 }
 
-impl Judged {
+impl Expectation {
     /// The measured value for display, with a duration rounded.
     pub(crate) fn measurement(&self) -> String {
         let measured = self.measured.as_deref().unwrap_or("nothing");

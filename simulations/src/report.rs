@@ -25,12 +25,11 @@ pub fn verdict(records: &[RunRecord]) -> Verdict {
 
 /// The run with the worst verdict. Ties go to the one that lost most, and then to the slowest to converge.
 pub fn worst(records: &[RunRecord]) -> Option<&RunRecord> {
-    records.iter().max_by_key(|record| telling(record))
+    records.iter().max_by_key(|record| severity(record))
 }
 
 /// The severity of a run, as a sort key: its verdict, its losses, then its convergence time.
-#[doc(alias = "severity")]
-pub fn telling(record: &RunRecord) -> (Verdict, u64, u64) {
+pub fn severity(record: &RunRecord) -> (Verdict, u64, u64) {
     (record.verdict, summary::gone(record), record.timings.convergence_us.unwrap_or(u64::MAX))
 }
 

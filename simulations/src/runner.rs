@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Instant;
 
-use starling_crdt::base::identity::remembering;
+use starling_crdt::base::identity::with_signature_cache;
 use starling_crdt::base::locks::{lock, unpoisoned};
 
 use crate::checks::properties::Property;
@@ -45,7 +45,6 @@ use crate::world::log::EventLog;
 pub struct RunError(String);
 
 /// The name of the defect injected into this process, if any.
-#[doc(alias = "injected defect")]
 pub fn planted() -> Option<&'static str> {
     starling_crdt::base::planted::chosen()
 }
@@ -81,7 +80,7 @@ impl<'a> Stage<'a> {
             scenario.ephemeral.map(|time| std::time::Duration::from_secs(time.0.div_ceil(1_000_000).max(1)));
         let layout = Layout::new(plans).map_err(|error| RunError(error.to_string()))?;
         let (founding, spaces) =
-            remembering(|| Founding::of_spaces(&layout.spaces, scenario.secret, scenario.keys))
+            with_signature_cache(|| Founding::of_spaces(&layout.spaces, scenario.secret, scenario.keys))
                 .map_err(|error| RunError(error.to_string()))?;
         let exceptions = Exceptions::default();
         Ok(Self { scenario, toml, founding, layout: Arc::new(layout), spaces, exceptions })
@@ -113,11 +112,11 @@ impl<'a> Stage<'a> {
     }
 
     /// Runs one seed once or twice. Different traces are a determinism violation.
-    pub(crate) fn run_turns(&self, seed: u64, turns: Turns) -> Result<RunRecord, RunError> {
+    pub(crate) fn run_turns(&self, seed: u64, turns: Repetitions) -> Result<RunRecord, RunError> {
         let record = self.run(seed)?;
         Ok(match turns {
-            Turns::Once => record,
-            Turns::Twice => compared(record, &self.run_once(seed)?),
+            Repetitions::Once => record,
+            Repetitions::Twice => compared(record, &self.run_once(seed)?),
         })
     }
 
@@ -137,7 +136,7 @@ impl<'a> Stage<'a> {
     ) -> Result<RunRecord, RunError> {
         let began = Instant::now();
         let run = || run::Run::new(self, seed, faults, log).map(|run| run.finish(&self.toml, began));
-        remembering(run).map_err(RunError)
+        with_signature_cache(run).map_err(RunError)
     }
 }
 
@@ -168,8 +167,7 @@ pub(crate) fn in_parallel<T: Sync, R: Send>(
 
 /// Number of runs per seed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(alias = "repetitions")]
-pub enum Turns {
+pub enum Repetitions {
     /// Once.
     #[default]
     Once,

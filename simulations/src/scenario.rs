@@ -25,7 +25,6 @@ pub mod network;
 pub mod quantity;
 pub mod schema;
 pub mod selector;
-#[doc(alias = "built-in")]
 pub mod shipped;
 pub mod workload;
 
@@ -47,7 +46,7 @@ pub use network::{LinkShape, NetworkPlan, Preset, Region, Topology};
 pub(crate) use network::{Profile, Transport};
 pub use quantity::{Bandwidth, Offset, Size, Span};
 pub use selector::Selector;
-pub use tree::{Complaint, Place};
+pub use tree::{Diagnostic, Position};
 pub use workload::Workload;
 
 /// The version of the file format this build reads and writes.

@@ -39,7 +39,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use starling_crdt::base::id::{AuthorKey, SpaceId, Topic};
 use starling_crdt::base::seal::EpochKey;
-use starling_crdt::protocol::gossip::Screener;
+use starling_crdt::protocol::gossip::MessageValidator;
 use starling_crdt::replica::{CopyState, FreshnessReport, WaitReason};
 use starling_crdt::replica::{Input, LocalRequest, RequestTicket};
 
@@ -48,12 +48,12 @@ use self::event::{Event, Observation, Seen};
 use self::link::Link;
 use self::log::EventLog;
 use self::messages::Messages;
-use self::node::{Most, Node, NodeSetup};
+use self::node::{Node, NodeSetup, Peak};
 use self::queue::{Queue, Time};
 use self::reach::Reach;
 use self::trace::Trace;
 pub use self::traffic::Traffic;
-use crate::scenario::rng::Chance;
+use crate::scenario::rng::RandomSource;
 
 /// The initial configuration of a world.
 pub struct WorldSetup {
@@ -94,9 +94,9 @@ pub struct World {
     nodes: Vec<Node>,
     /// The key and index of every node.
     by_key: BTreeSet<(AuthorKey, usize)>,
-    chance: Chance,
+    chance: RandomSource,
     space: SpaceId,
-    fleet_screener: Screener,
+    fleet_validator: MessageValidator,
     /// The keys of the nodes that have ever subscribed to each topic.
     subscribers: BTreeMap<Topic, BTreeSet<AuthorKey>>,
     /// Set by the first revocation. From then on each node decrypts gossip with its own key.
@@ -128,9 +128,9 @@ pub struct World {
 impl World {
     /// Creates a world at time zero, with no process running.
     pub fn new(setup: WorldSetup) -> Self {
-        let fleet_screener = Screener::default();
-        let topic = fleet_screener.learn_space(setup.space, setup.epoch_key.clone());
-        let chance = Chance::new(setup.seed);
+        let fleet_validator = MessageValidator::default();
+        let topic = fleet_validator.learn_space(setup.space, setup.epoch_key.clone());
+        let chance = RandomSource::new(setup.seed);
         let fleet = setup.nodes.len();
         let nodes: Vec<Node> = setup.nodes.into_iter().map(Node::new).collect();
         Self {
@@ -140,7 +140,7 @@ impl World {
             nodes,
             chance,
             space: setup.space,
-            fleet_screener,
+            fleet_validator,
             subscribers: BTreeMap::new(),
             keys_differ: false,
             topic,
@@ -175,11 +175,11 @@ impl World {
 
     /// Registers the gossip key of a further space, so that its messages are validated once for all receivers.
     pub(crate) fn add_space(&mut self, space: SpaceId, key: EpochKey) {
-        self.fleet_screener.learn_space(space, key);
+        self.fleet_validator.learn_space(space, key);
     }
 
     /// The source of random streams.
-    pub fn chance(&self) -> Chance {
+    pub fn chance(&self) -> RandomSource {
         self.chance
     }
 
@@ -194,8 +194,7 @@ impl World {
     }
 
     /// Returns a node's peak resource use since the last call.
-    #[doc(alias = "peak")]
-    pub fn most(&mut self, node: usize) -> Most {
+    pub fn peak(&mut self, node: usize) -> Peak {
         self.nodes[node].most()
     }
 
@@ -219,8 +218,7 @@ impl World {
     }
 
     /// Number of frames in flight, including those whose receiver is gone.
-    #[doc(alias = "in flight")]
-    pub fn frames_under_way(&self) -> u64 {
+    pub fn frames_in_flight(&self) -> u64 {
         self.in_flight
     }
 
@@ -261,8 +259,7 @@ impl World {
     }
 
     /// Number of observations dropped because the buffer was full. Any such drop makes the run undecided.
-    #[doc(alias = "dropped observations")]
-    pub fn unseen(&self) -> u64 {
+    pub fn dropped_observations(&self) -> u64 {
         self.unseen
     }
 
@@ -295,8 +292,7 @@ impl World {
     }
 
     /// Advances virtual time to the next event and handles it.
-    #[doc(alias = "advance")]
-    pub fn go_on(&mut self) -> Progress {
+    pub fn advance(&mut self) -> Progress {
         let Some((at, event)) = self.queue.pop() else { return Progress::Nothing };
         self.now = self.now.max(at);
         self.events += 1;

@@ -4,7 +4,7 @@ mod manage;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_api::duration::told;
+use starling_api::duration::format;
 use starling_api::prefix;
 use starling_api::space::{CreateInvite, USES_UNLIMITED};
 
@@ -89,7 +89,7 @@ fn reach(invite: &CreateInvite) -> String {
         None => "any number of hosts".to_owned(),
     };
     let until = match invite.lifetime() {
-        Some(time) => format!("within {}", told(time)),
+        Some(time) => format!("within {}", format(time)),
         None => "no expiry".to_owned(),
     };
     let under = invite.prefix.as_ref().map(|prefix| format!(" under {prefix}")).unwrap_or_default();

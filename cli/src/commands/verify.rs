@@ -83,7 +83,7 @@ fn stopped_node(global: &Global, args: &VerifyArgs, failure: Failure, out: &mut 
                 counted(copied.rows, "row"),
                 kept.display()
             ));
-            if let Some(why) = copied.log_damage {
+            if let Some(why) = copied.wal_damage {
                 note(&format!("{why}: later commits could not be read"));
             }
             for (table, why) in copied.partly {

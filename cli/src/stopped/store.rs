@@ -8,7 +8,7 @@ use starling_api::keep::{Finding, Loss, Repaired, Verified};
 use starling_crdt::admin::verify::Report;
 use starling_crdt::store::Store as _;
 use starling_crdt::store::StoreRead;
-use starling_node::aside::AsideFile;
+use starling_node::aside::DamagedRowsFile;
 use starling_store::{OpenError, RedbStore, StoreOptions};
 
 use crate::stopped::{node, store_path};
@@ -41,7 +41,7 @@ pub(crate) fn unopened(error: OpenError) -> Failure {
 /// Repairs the store. Returns the findings and the file of rows that were set aside, if any.
 pub(crate) fn repair(store: &mut RedbStore, directory: &Path) -> Result<(Report, Option<PathBuf>), Failure> {
     let _working = activity_indicator("repairing");
-    let mut aside = AsideFile::in_directory(directory);
+    let mut aside = DamagedRowsFile::in_directory(directory);
     let reader = store.reader();
     let outcome = starling_crdt::admin::verify::repair(reader.as_ref(), &mut |wrong| {
         // Make the rows durable in the aside file before removing them from the store.

@@ -12,7 +12,7 @@ const RELATIVE_TIME_MAX: Duration = Duration::from_secs(30 * 86_400);
 
 /// Formats a time span with at most two units.
 pub(crate) fn age(ms: u64) -> String {
-    duration::told(Duration::from_millis(ms))
+    duration::format(Duration::from_millis(ms))
 }
 
 /// Formats a time span in its largest unit, and in the next if that adds much.

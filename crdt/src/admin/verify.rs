@@ -2,7 +2,7 @@
 //!
 //! Verification checks every delta's signature, encoding and chain, then checks all other rows against the resulting
 //! history: frontiers, document records, quarantine, the change feed, statements, incarnations and fork proofs.
-//! Applying a [`Mend`] for each fault makes the store consistent with its history. Invalid rows are *set aside* (saved
+//! Applying a [`Repair`] for each fault makes the store consistent with its history. Invalid rows are *set aside* (saved
 //! elsewhere and removed), never rewritten. Frontiers are lowered to the remaining changes, so that anti-entropy
 //! fetches the rest.
 //!
@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 
 pub(crate) use authors::Authors;
 pub(crate) use document::{Checked, DocumentCheck};
-pub use running::{AsideDigest, Damage, Mended, Running, repair_running};
+pub use running::{AsideDigest, Damage, Repaired, Running, repair_running};
 
 use crate::base::id::{Actor, AuthorKey, DocumentName, SpaceId};
 use crate::store::tables::{
@@ -48,7 +48,7 @@ pub struct Finding {
     pub document: Option<DocumentName>,
     /// Human-readable description.
     pub what: String,
-    /// True if the fault is repairable by a [`Mend`].
+    /// True if the fault is repairable by a [`Repair`].
     pub mendable: bool,
 }
 
@@ -133,16 +133,15 @@ pub struct Aside {
 }
 
 /// A repair of one damaged part of the store. Save the `aside` rows elsewhere, then commit the batch atomically.
-#[doc(alias = "repair")]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Mend {
+pub struct Repair {
     /// The writes that make the repair.
     pub batch: WriteBatch,
     /// Rows that the batch removes, kept for investigation.
     pub aside: Vec<Aside>,
 }
 
-impl Mend {
+impl Repair {
     fn put<T: minicbor::Encode<()>>(&mut self, table: Table, key: Vec<u8>, value: &T) {
         self.batch.put(table, key, crate::base::codec::encode(value));
     }
@@ -154,9 +153,8 @@ impl Mend {
 }
 
 /// One damaged part of the store, with its repair.
-#[doc(alias = "damage")]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Wrong {
+pub struct Fault {
     /// The damaged document, which is repaired as a unit. If `None`, the rows are independent of each other.
     pub document: Option<(SpaceId, DocumentName)>,
     /// The faults found.
@@ -164,10 +162,10 @@ pub struct Wrong {
     /// The changes lost.
     pub losses: Vec<Loss>,
     /// The repair, as far as one is possible.
-    pub mend: Mend,
+    pub mend: Repair,
 }
 
-impl Wrong {
+impl Fault {
     /// Records a repairable finding that belongs to no space.
     fn add_finding(&mut self, code: &'static str, what: impl Into<String>) {
         let what = what.into();
@@ -177,15 +175,14 @@ impl Wrong {
 
 /// Repair callback, called for each repairable part. The findings and losses that it leaves in its argument are
 /// reported.
-#[doc(alias = "repair")]
-pub type Mending<'m> = &'m mut dyn FnMut(&mut Wrong) -> Result<(), StoreError>;
+pub type Repairer<'m> = &'m mut dyn FnMut(&mut Fault) -> Result<(), StoreError>;
 
 /// Repairs a store that nothing else writes to. `mend` must commit, and `store` must show those commits. Returns the
 /// first pass's report.
 ///
 /// # Errors
 /// As [`verify`]. Repairs already committed remain.
-pub fn repair(store: &dyn StoreRead, mend: Mending<'_>) -> Result<Report, StoreError> {
+pub fn repair(store: &dyn StoreRead, mend: Repairer<'_>) -> Result<Report, StoreError> {
     repeated(|| verify(store, Some(mend)))
 }
 
@@ -205,7 +202,7 @@ fn repeated(mut pass: impl FnMut() -> Result<Report, StoreError>) -> Result<Repo
 ///
 /// # Errors
 /// [`StoreError`] if the disk or `mend` fails. Damaged bytes are findings, not errors.
-pub fn verify(store: &dyn StoreRead, mend: Option<Mending<'_>>) -> Result<Report, StoreError> {
+pub fn verify(store: &dyn StoreRead, mend: Option<Repairer<'_>>) -> Result<Report, StoreError> {
     let mut verifier = Verifier { store, mend, report: Report::default(), meta: MetaRecord::default() };
     verifier.meta()?;
     let spaces = verifier.spaces()?;
@@ -221,7 +218,7 @@ pub fn verify(store: &dyn StoreRead, mend: Option<Mending<'_>>) -> Result<Report
 
 struct Verifier<'s, 'm> {
     store: &'s dyn StoreRead,
-    mend: Option<Mending<'m>>,
+    mend: Option<Repairer<'m>>,
     report: Report,
     meta: MetaRecord,
 }
@@ -239,7 +236,7 @@ impl Verifier<'_, '_> {
     }
 
     /// Passes the damage to the repair callback, if there is one, and adds it to the report.
-    fn repair_and_report(&mut self, mut wrong: Wrong) -> Result<(), StoreError> {
+    fn repair_and_report(&mut self, mut wrong: Fault) -> Result<(), StoreError> {
         if let Some(callback) = &mut self.mend
             && !wrong.mend.batch.is_empty()
         {
@@ -267,7 +264,7 @@ impl Verifier<'_, '_> {
             // A new store has no counters yet.
             return Ok(());
         }
-        let mut wrong = Wrong::default();
+        let mut wrong = Fault::default();
         wrong.add_finding("meta", format!("the store's counters: {what}"));
         wrong.mend.put(Table::Meta, META_KEY.to_vec(), &self.meta);
         self.repair_and_report(wrong)

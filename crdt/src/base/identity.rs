@@ -17,7 +17,7 @@ use ed25519_dalek::{Signer, SigningKey, VerifyingKey};
 use minicbor::{Decode, Encode};
 use zeroize::Zeroizing;
 
-pub use memo::{SIGNATURES_REMEMBERED_MAX, remembering};
+pub use memo::{SIGNATURES_REMEMBERED_MAX, with_signature_cache};
 pub use tables::accepts_with_new_table;
 
 use crate::base::codec::Signable;

@@ -74,11 +74,9 @@ pub const FOUNDERS_MAX: usize = 64;
 /// Longest gossip payload, in bytes, encryption included. Larger deltas are announced and fetched.
 pub const GOSSIP_BYTES_MAX: usize = 48 * 1024;
 /// Longest sync message, in bytes: one chunk of deltas, or one page of a list.
-#[doc(alias = "sync")]
-pub const EXCHANGE_CHUNK_BYTES: usize = 1024 * 1024;
+pub const SYNC_CHUNK_BYTES: usize = 1024 * 1024;
 /// Longest sync frame, in bytes: a chunk, its largest single delta and its framing.
-#[doc(alias = "sync")]
-pub const EXCHANGE_FRAME_BYTES_MAX: usize = 2 * EXCHANGE_CHUNK_BYTES + 64 * 1024;
+pub const SYNC_FRAME_BYTES_MAX: usize = 2 * SYNC_CHUNK_BYTES + 64 * 1024;
 /// Size of the orphan buffer, in bytes (estimated). Beyond it the oldest are dropped, and anti-entropy fetches them
 /// again.
 pub const ORPHAN_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -165,8 +163,7 @@ pub const STATEMENTS_JOINS_MAX: usize = STATEMENTS_MAX * 3 / 4;
 pub const STATEMENTS_WAITING_MAX: usize = 1_024;
 /// Most statement tips sent in one sync message, or read from a peer's. A charter with more has that many concurrent
 /// statements, and the statements they cite are then resent.
-#[doc(alias = "STATEMENT_TIPS_SENT_MAX")]
-pub const STATEMENT_TIPS_TOLD_MAX: usize = 4_096;
+pub const STATEMENT_TIPS_SENT_MAX: usize = 4_096;
 /// Statements without effect that are kept for display. Beyond it the oldest are dropped.
 pub const STATEMENTS_VOID_MAX: usize = 256;
 /// Struck statements past which non-members can deliver no more statements of removed keys.
@@ -189,11 +186,9 @@ pub const FRONTIER_PART_ENTRIES_MAX: usize = 224;
 pub const TICKET_TEXT_BYTES_MAX: usize = 16 * 1024;
 /// Longest encoded heartbeat, in bytes: the maximum of addresses and all other fields, doubled for fields of newer
 /// versions.
-#[doc(alias = "heartbeat")]
-pub const BEACON_BYTES_MAX: usize = 12 * 1024;
+pub const HEARTBEAT_BYTES_MAX: usize = 12 * 1024;
 /// Lost neighbours reported in one heartbeat. Further ones are detected by timeout.
-#[doc(alias = "heartbeat")]
-pub const BEACON_LOST_MAX: usize = 16;
+pub const HEARTBEAT_LOST_MAX: usize = 16;
 /// Seed addresses given by an operator. Further ones are rejected.
 pub const SEEDS_MAX: usize = 256;
 /// Peers stored with their addresses. Beyond it the least recently seen peer that no space needs is dropped.
@@ -220,14 +215,12 @@ pub const HISTORIES_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// whole history, which every occasional change would otherwise pay for.
 pub const HISTORIES_SPARED_BYTES: usize = 8 * 1024 * 1024;
 /// Concurrent sync sessions. Further peers wait their turn.
-#[doc(alias = "sync")]
-pub const EXCHANGES_MAX: usize = 4;
+pub const SYNC_SESSIONS_MAX: usize = 4;
 /// Items tracked per peer whose data from that peer was rejected. Beyond it the oldest are dropped and fetched again.
 pub const REFUSED_ITEMS_MAX: usize = 4_096;
 /// Bytes of fork proofs that one space may store even when its changes exhaust the quota: seven of the largest, or tens
 /// of thousands of typical ones. Beyond it, proofs that do not fit the quota are rejected and counted.
-#[doc(alias = "quota")]
-pub const PROOF_BYTES_WITHOUT_ROOM_MAX: u64 = 16 * 1024 * 1024;
+pub const PROOF_BYTES_OVER_QUOTA_MAX: u64 = 16 * 1024 * 1024;
 /// Ranges of one actor's changes requested in one fetch.
 pub const FETCH_WANTS_MAX: usize = 1_024;
 /// Local requests waiting for other nodes. Further ones are rejected.

@@ -9,7 +9,6 @@ static CHOSEN: std::sync::OnceLock<String> = std::sync::OnceLock::new();
 
 /// Injects a defect for the rest of the process's life. Returns true if `name` is the active defect, and always false
 /// in a build without defects.
-#[doc(alias = "inject")]
 pub fn plant(name: &str) -> bool {
     #[cfg(starling_planted)]
     return CHOSEN.get_or_init(|| name.to_owned()) == name;

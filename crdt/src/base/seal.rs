@@ -164,7 +164,6 @@ impl OpenError {
 ///
 /// # Panics
 /// Never: XChaCha20-Poly1305 takes up to 256 GiB, and payloads are bounded far below.
-#[doc(alias = "encrypt")]
 pub fn seal(key: &EpochKey, plaintext: &[u8]) -> Vec<u8> {
     let nonce = key.nonce(plaintext);
     let payload = Payload { msg: plaintext, aad: &[key.version] };
@@ -180,7 +179,6 @@ pub fn seal(key: &EpochKey, plaintext: &[u8]) -> Vec<u8> {
 ///
 /// # Errors
 /// [`OpenError`] if the input is invalid or was encrypted under another key.
-#[doc(alias = "decrypt")]
 pub fn open(key: &EpochKey, sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
     let (&version, rest) = sealed.split_first().ok_or(OpenError::TooShort(0))?;
     if version != key.version {

@@ -67,9 +67,8 @@ impl Charter {
     /// A non-member may have only one waiting statement, its own join, or it could evict those that members sent. A
     /// removed key can backdate any number of statements, so those are limited too. They are not rejected outright,
     /// because when two admins revoke each other both revocations must be delivered.
-    #[doc(alias = "may_deliver")]
     #[must_use]
-    pub fn may_bring(&self, from: AuthorKey, statement: &Statement) -> bool {
+    pub fn may_deliver(&self, from: AuthorKey, statement: &Statement) -> bool {
         if self.is_member(from) {
             return true;
         }

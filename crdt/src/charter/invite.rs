@@ -221,8 +221,7 @@ impl JoinRefused {
     }
 
     /// Returns true if the refusal is transient: a retry, later or with another member, may succeed.
-    #[doc(alias = "is_transient")]
-    pub fn is_passing(self) -> bool {
+    pub fn is_transient(self) -> bool {
         matches!(self, JoinRefused::UnknownInvite | JoinRefused::WitnessTooWeak)
     }
 }

@@ -296,8 +296,8 @@ fn a_peer_is_sent_what_it_lacks_in_causal_order() {
     let unknown = StatementId([9; 32]);
     let sent: Vec<StatementId> = source.beyond(&[unknown, ids[3], ids[1]]).map(|s| s.id()).collect();
     assert_eq!(sent, ids[4..]);
-    assert_eq!(source.told_tips(), ids[7..]);
-    assert_eq!(source.beyond(&source.told_tips()).count(), 0);
+    assert_eq!(source.advertised_tips(), ids[7..]);
+    assert_eq!(source.beyond(&source.advertised_tips()).count(), 0);
     assert_eq!(source.ids().collect::<BTreeSet<_>>(), ids.iter().copied().collect());
     let mut target = charter();
     for statement in source.beyond(&[]) {

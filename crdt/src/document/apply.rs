@@ -1,6 +1,6 @@
 //! Applies remote changes to a document: each is validated separately, then they are applied in batches.
 //!
-//! A rejected change is left out and returned as a `Poison` with the reason, so that the caller can quarantine it.
+//! A rejected change is left out and returned as a `RejectedChange` with the reason, so that the caller can quarantine it.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,24 +18,21 @@ const UNHASHED_BYTES: usize = 8;
 
 /// Version of the validation rules, including automerge's own. Raise it in any release that changes a rule or fixes a
 /// validation bug, so that changes quarantined by earlier releases are validated again.
-#[doc(alias = "VALIDATION_VERSION")]
-pub const RULES: u32 = 3;
+pub const VALIDATION_VERSION: u32 = 3;
 
 /// A rejected change, which was left out when the document was built.
-#[doc(alias = "RejectedChange")]
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Poison {
+pub struct RejectedChange {
     /// Hash of the change.
     pub hash: ChangeHash,
     /// Reason for the rejection.
-    pub reason: PoisonReason,
+    pub reason: RejectionReason,
 }
 
-/// Reason for rejecting a change. Every reason except [`PoisonReason::Fork`], [`PoisonReason::NoRoom`] and
-/// [`PoisonReason::Crash`] depends only on the change and its causal past, so all nodes agree on it.
-#[doc(alias = "RejectionReason")]
+/// Reason for rejecting a change. Every reason except [`RejectionReason::Fork`], [`RejectionReason::NoRoom`] and
+/// [`RejectionReason::Crash`] depends only on the change and its causal past, so all nodes agree on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum PoisonReason {
+pub enum RejectionReason {
     /// The change depends on a change that is not part of the document.
     #[error("depends on change {0}, which is not part of the document")]
     Dependency(ChangeHash),
@@ -83,7 +80,6 @@ pub enum PoisonReason {
     #[error("nested too deep")]
     TooDeep,
     /// The document has reached its size limit. The result depends on arrival order.
-    #[doc(alias = "SizeLimit")]
     #[error("would exceed the document's size limit")]
     NoRoom,
     /// Automerge failed on a change that the validator accepts. This is a bug in Starling. The failure is local, so
@@ -92,7 +88,7 @@ pub enum PoisonReason {
     Crash,
 }
 
-impl PoisonReason {
+impl RejectionReason {
     /// A short, stable name for the quarantine and for metrics.
     pub fn code(&self) -> &'static str {
         match self {
@@ -138,7 +134,7 @@ impl Document {
     /// change and continues without it. A non-empty document becomes damaged ([`Document::is_damaged`]) and isolates
     /// the change when it is rebuilt, because a copy to roll back to would cost more than applying the changes. A
     /// damaged document accepts no changes.
-    pub fn apply(&mut self, changes: &[&[u8]]) -> Vec<Poison> {
+    pub fn apply(&mut self, changes: &[&[u8]]) -> Vec<RejectedChange> {
         self.apply_by(changes, |automerge, batch| automerge.apply_changes(batch).is_ok())
     }
 
@@ -147,7 +143,7 @@ impl Document {
         &mut self,
         changes: &[&[u8]],
         mut accepts: impl FnMut(&mut Automerge, Vec<Change>) -> bool,
-    ) -> Vec<Poison> {
+    ) -> Vec<RejectedChange> {
         let was_empty = self.changes() == 0;
         let mut poison = Vec::new();
         let mut rest = changes.iter();
@@ -171,7 +167,7 @@ impl Document {
     }
 
     /// Applies changes to an empty document, isolating those on which automerge fails.
-    fn apply_isolating_failures(&mut self, changes: &[&[u8]]) -> Vec<Poison> {
+    fn apply_isolating_failures(&mut self, changes: &[&[u8]]) -> Vec<RejectedChange> {
         let mut poison = Vec::new();
         let mut rest = changes.iter();
         let batches = std::iter::from_fn(|| {
@@ -189,7 +185,7 @@ impl Document {
         &mut self,
         changes: &mut std::slice::Iter<'_, &[u8]>,
         cost_max: u64,
-        poison: &mut Vec<Poison>,
+        poison: &mut Vec<RejectedChange>,
     ) -> Vec<Change> {
         let mut batch = Vec::new();
         let mut sum = 0;
@@ -211,32 +207,32 @@ impl Document {
     /// Validates and indexes a change, and returns it with the cost of applying it, in operations. `None` if the
     /// document already contains it. For a trimmed document, the change is translated to refer to automerge's shortened
     /// history.
-    fn validate(&mut self, bytes: &[u8]) -> Result<Option<(Change, u64)>, Poison> {
+    fn validate(&mut self, bytes: &[u8]) -> Result<Option<(Change, u64)>, RejectedChange> {
         let Ok(chunk) = ChangeChunk::parse(bytes) else {
             let hash = Sha256::digest(bytes.get(UNHASHED_BYTES..).unwrap_or_default());
-            return Err(Poison { hash: ChangeHash(hash.into()), reason: PoisonReason::Malformed });
+            return Err(RejectedChange { hash: ChangeHash(hash.into()), reason: RejectionReason::Malformed });
         };
         let hash = chunk.hash;
         if self.index.contains(&hash) {
             return Ok(None);
         }
         if !self.capacity.accepts(self.index.working(), &chunk) {
-            return Err(Poison { hash, reason: PoisonReason::NoRoom });
+            return Err(RejectedChange { hash, reason: RejectionReason::NoRoom });
         }
         let Ok(Ok(change)) = catch_unwind(AssertUnwindSafe(|| Change::try_from(bytes))) else {
-            return Err(Poison { hash, reason: PoisonReason::Malformed });
+            return Err(RejectedChange { hash, reason: RejectionReason::Malformed });
         };
         match validate::admit(&mut self.index, &chunk, bytes) {
             Ok(()) => {
                 let change = match self.index.aliases_mut() {
                     Some(aliases) => catch_unwind(AssertUnwindSafe(|| aliases.translate(&chunk, &change)))
-                        .map_err(|_| Poison { hash, reason: PoisonReason::Crash })?,
+                        .map_err(|_| RejectedChange { hash, reason: RejectionReason::Crash })?,
                     None => change,
                 };
                 let bytes = chunk.name_bytes + u64::from(chunk.bytes);
                 Ok(Some((change, chunk.charged_ops() + bytes / APPLY_BYTES_PER_OP)))
             }
-            Err(reason) => Err(Poison { hash, reason }),
+            Err(reason) => Err(RejectedChange { hash, reason }),
         }
     }
 
@@ -245,7 +241,7 @@ impl Document {
     fn apply_bisecting(
         &mut self,
         batches: Vec<Vec<Change>>,
-        poison: &mut Vec<Poison>,
+        poison: &mut Vec<RejectedChange>,
         apply_to_copy: impl Fn(&Automerge, &[Change]) -> Option<Automerge>,
     ) {
         let mut dropped: BTreeSet<ChangeHash> = BTreeSet::new();
@@ -259,8 +255,8 @@ impl Document {
                 };
                 let hash = bridge::hash(&change.hash());
                 dropped.insert(hash);
-                let reason = PoisonReason::Dependency(culprit);
-                poison.push(Poison { hash, reason });
+                let reason = RejectionReason::Dependency(culprit);
+                poison.push(RejectedChange { hash, reason });
                 false
             });
             if batch.is_empty() {
@@ -270,9 +266,9 @@ impl Document {
                 self.automerge = automerge;
             } else if batch.len() == 1 {
                 let hash = bridge::hash(&batch[0].hash());
-                let reason = PoisonReason::Crash;
+                let reason = RejectionReason::Crash;
                 dropped.insert(hash);
-                poison.push(Poison { hash, reason });
+                poison.push(RejectedChange { hash, reason });
             } else {
                 let later = batch.split_off(batch.len() / 2);
                 waiting.push(later);

@@ -176,7 +176,7 @@ impl Walk<'_> {
                 shown = attributed_to_change(scope, shown.value, last, shown.op);
             }
         }
-        let weight = |value: &ConflictValue| value.value.as_ref().map_or(0, Json::weight);
+        let weight = |value: &ConflictValue| value.value.as_ref().map_or(0, Json::estimated_size);
         self.weight += self.place.bytes() + weight(&shown) + hidden.iter().map(weight).sum::<usize>();
         let parts = match &entry.node {
             Node::Text(text) => self.parts(text)?,

@@ -299,7 +299,7 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
         };
         let values: Vec<_> = first.into_iter().chain(rivals).collect();
         self.bytes += self.place.bytes()
-            + values.iter().flat_map(|value| &value.value).map(Json::weight).sum::<usize>();
+            + values.iter().flat_map(|value| &value.value).map(Json::estimated_size).sum::<usize>();
         let mut conflict = Conflict { pointer: self.place.clone(), values, omitted: 0 };
         for (rival, id) in entry.iter().flat_map(|entry| &entry.rivals) {
             self.add_editors(&mut conflict, rival, id)?;
@@ -363,7 +363,7 @@ impl<'a, R: ReadDoc> ConflictCollector<'a, R> {
             return Ok(());
         }
         let json = read()?;
-        self.bytes += json.weight();
+        self.bytes += json.estimated_size();
         conflict.values.push(attributed_to_change(self.view.scope, Some(json), change, op));
         Ok(())
     }

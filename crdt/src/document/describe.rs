@@ -1,6 +1,6 @@
 //! Human-readable change descriptions: a change's operations as sets, removals, increments and insertions.
 //!
-//! At most [`TOLD_OPS_MAX`] operations per change are processed. An object that a change creates and fills is described
+//! At most [`DESCRIBED_OPS_MAX`] operations per change are processed. An object that a change creates and fills is described
 //! as one value. Operations identify list elements by ID, so the positions reported are those in the current document.
 //! An operation on an element that no longer exists is reported at its list. Descriptions do not indicate whether an
 //! operation's result is still visible.
@@ -22,8 +22,7 @@ use crate::history::chunk::{Action, ChangeChunk, Key, OpId, Operation, Scalar};
 use draft::{Drafts, Spot, Value};
 
 /// Maximum number of operations described per change. The rest are only counted.
-#[doc(alias = "DESCRIBED_OPS_MAX")]
-pub const TOLD_OPS_MAX: usize = 1_000;
+pub const DESCRIBED_OPS_MAX: usize = 1_000;
 /// Maximum total pointer size in bytes for one call. Beyond it, the change's remaining operations are only counted and
 /// later changes are left out.
 const POINTER_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -31,21 +30,19 @@ const POINTER_BYTES_MAX: usize = 4 * 1024 * 1024;
 const LIST_LENGTH_MAX: usize = 10_000;
 
 /// Description of one operation in a change.
-#[doc(alias = "OperationDescription")]
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct OperationDescription {
     /// Location of the operation. For an insertion, this is the list.
     pub pointer: Pointer,
     /// The action performed.
-    pub deed: Deed,
+    pub deed: OperationKind,
     /// True if the location no longer exists in the document. The pointer is then the closest available location.
     pub gone: bool,
 }
 
 /// The action of a change at one location.
-#[doc(alias = "Action")]
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Deed {
+pub enum OperationKind {
     /// Set a value.
     Set(Json),
     /// Removed the value.
@@ -61,11 +58,10 @@ pub enum Deed {
 }
 
 /// Description of one change.
-#[doc(alias = "ChangeDescription")]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Telling {
+pub struct ChangeDescription {
     /// The described operations, in order.
-    pub told: Vec<Told>,
+    pub told: Vec<OperationDescription>,
     /// Number of operations left out because of the limits.
     pub omitted: usize,
 }
@@ -76,8 +72,7 @@ impl Document {
     ///
     /// # Errors
     /// [`ReadError`] if an input is not a valid change, or automerge fails.
-    #[doc(alias = "describe")]
-    pub fn tell(&self, changes: &[&[u8]]) -> Result<Vec<Telling>, ReadError> {
+    pub fn describe(&self, changes: &[&[u8]]) -> Result<Vec<ChangeDescription>, ReadError> {
         self.with_view(None, |view| {
             let mut locations =
                 Locations { document: self, view, objects: BTreeMap::new(), lists: BTreeMap::new() };
@@ -186,7 +181,7 @@ impl Locations<'_> {
     }
 }
 
-fn describe(locations: &mut Locations<'_>, bytes: &[u8]) -> Result<Telling, AutomergeError> {
+fn describe(locations: &mut Locations<'_>, bytes: &[u8]) -> Result<ChangeDescription, AutomergeError> {
     let undecodable = AutomergeError::NotAnObject;
     let Ok(chunk) = ChangeChunk::parse(bytes) else { return Err(undecodable) };
     let Ok(mut operations) = chunk.operations(bytes) else { return Err(undecodable) };
@@ -199,7 +194,9 @@ fn describe(locations: &mut Locations<'_>, bytes: &[u8]) -> Result<Telling, Auto
         pointer_bytes: 0,
     };
     let mut described_ops = 0;
-    while described_ops < chunk.ops.min(TOLD_OPS_MAX as u64) && describer.pointer_bytes <= POINTER_BYTES_MAX {
+    while described_ops < chunk.ops.min(DESCRIBED_OPS_MAX as u64)
+        && describer.pointer_bytes <= POINTER_BYTES_MAX
+    {
         let Ok(Some(op)) = operations.next() else { return Err(undecodable) };
         describer.op((chunk.start_op + described_ops, chunk.actor), &op)?;
         described_ops += 1;
@@ -215,7 +212,7 @@ struct Describer<'a, 'b> {
     /// The values that this change has created so far. Its later operations fill in their contents.
     drafts: Drafts,
     /// The descriptions so far. One with an index into `drafts` holds a placeholder value, which `end` replaces.
-    operations: Vec<(Told, Option<usize>)>,
+    operations: Vec<(OperationDescription, Option<usize>)>,
     /// Total size in bytes of the pointers so far.
     pointer_bytes: usize,
 }
@@ -278,7 +275,8 @@ impl Describer<'_, '_> {
         if op.insert {
             let draft = value_of(op.action).map(|value| self.drafts.make(this_op.0, value));
             // An insertion is reported at the list, even if the element was later removed.
-            let operation = Told { pointer, deed: Deed::Insert(Json::Null), gone: place.gone };
+            let operation =
+                OperationDescription { pointer, deed: OperationKind::Insert(Json::Null), gone: place.gone };
             self.push(operation, draft);
         } else {
             self.describe_at(pointer, gone, this_op.0, op);
@@ -288,29 +286,31 @@ impl Describer<'_, '_> {
 
     fn describe_at(&mut self, pointer: Pointer, gone: bool, this_op: u64, op: &Operation<'_, '_>) {
         let (deed, draft) = match op.action {
-            Action::Delete => (Deed::Remove, None),
-            Action::Increment(by) => (Deed::Increment(by), None),
+            Action::Delete => (OperationKind::Remove, None),
+            Action::Increment(by) => (OperationKind::Increment(by), None),
             action => match value_of(action) {
-                Some(value) => (Deed::Set(Json::Null), Some(self.drafts.make(this_op, value))),
+                Some(value) => (OperationKind::Set(Json::Null), Some(self.drafts.make(this_op, value))),
                 None => return,
             },
         };
         let last = self.operations.last().map(|(operation, _)| operation);
         // Removing a value takes one operation for each of its copies (see `merge`). Report it once.
         if !gone
-            && deed == Deed::Remove
+            && deed == OperationKind::Remove
             && last.is_some_and(|last| last.pointer == pointer && last.deed == deed)
         {
             return;
         }
         let overwrites_last = last.is_some_and(|last| {
-            draft.is_some() && last.pointer == pointer && matches!(last.deed, Deed::Set(_) | Deed::Remove)
+            draft.is_some()
+                && last.pointer == pointer
+                && matches!(last.deed, OperationKind::Set(_) | OperationKind::Remove)
         });
         // If one change writes several values at one location, report only the last.
         if overwrites_last {
             self.operations.pop();
         }
-        self.push(Told { pointer, deed, gone }, draft);
+        self.push(OperationDescription { pointer, deed, gone }, draft);
     }
 
     /// Coalesces single-character operations into spans.
@@ -321,37 +321,39 @@ impl Describer<'_, '_> {
             .map(|(operation, _)| operation)
             .filter(|operation| operation.pointer == place.pointer);
         match (op.action, last.map(|operation| &mut operation.deed)) {
-            (Action::Delete, Some(Deed::RemoveText(count))) => *count += 1,
-            (Action::Delete, _) => self.push_text(place, Deed::RemoveText(1)),
-            (Action::Put(Scalar::Text(more)), Some(Deed::InsertText(text))) => text.push_str(more),
-            (Action::Put(Scalar::Text(text)), _) => self.push_text(place, Deed::InsertText(text.to_owned())),
+            (Action::Delete, Some(OperationKind::RemoveText(count))) => *count += 1,
+            (Action::Delete, _) => self.push_text(place, OperationKind::RemoveText(1)),
+            (Action::Put(Scalar::Text(more)), Some(OperationKind::InsertText(text))) => text.push_str(more),
+            (Action::Put(Scalar::Text(text)), _) => {
+                self.push_text(place, OperationKind::InsertText(text.to_owned()))
+            }
             _ => {}
         }
     }
 
-    fn push(&mut self, operation: Told, draft: Option<usize>) {
+    fn push(&mut self, operation: OperationDescription, draft: Option<usize>) {
         self.pointer_bytes += operation.pointer.bytes();
         self.operations.push((operation, draft));
     }
 
-    fn push_text(&mut self, place: &Location, deed: Deed) {
-        let operation = Told { pointer: place.pointer.clone(), deed, gone: place.gone };
+    fn push_text(&mut self, place: &Location, deed: OperationKind) {
+        let operation = OperationDescription { pointer: place.pointer.clone(), deed, gone: place.gone };
         self.push(operation, None);
     }
 
-    fn end(self, omitted: usize) -> Telling {
+    fn end(self, omitted: usize) -> ChangeDescription {
         let Self { drafts, operations, .. } = self;
         let operations = operations.into_iter().map(|(mut operation, draft)| {
             if let Some(draft) = draft {
                 let value = drafts.json(draft);
                 operation.deed = match operation.deed {
-                    Deed::Insert(_) => Deed::Insert(value),
-                    _ => Deed::Set(value),
+                    OperationKind::Insert(_) => OperationKind::Insert(value),
+                    _ => OperationKind::Set(value),
                 };
             }
             operation
         });
-        Telling { told: operations.collect(), omitted }
+        ChangeDescription { told: operations.collect(), omitted }
     }
 }
 

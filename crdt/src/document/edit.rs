@@ -156,14 +156,15 @@ pub enum Edit {
 
 impl Edit {
     /// Estimated memory use in bytes.
-    #[doc(alias = "estimated_size")]
-    pub fn weight(&self) -> usize {
+    pub fn estimated_size(&self) -> usize {
         match self {
-            Self::Put { value, .. } | Self::Set { value, .. } | Self::Insert { value, .. } => value.weight(),
-            Self::Merge { patch, .. } => patch.weight(),
-            Self::Patch(patch) => patch.weight(),
+            Self::Put { value, .. } | Self::Set { value, .. } | Self::Insert { value, .. } => {
+                value.estimated_size()
+            }
+            Self::Merge { patch, .. } => patch.estimated_size(),
+            Self::Patch(patch) => patch.estimated_size(),
             Self::Splice { insert, .. } => insert.len(),
-            Self::Resolve { value, .. } => value.as_ref().map_or(0, Json::weight),
+            Self::Resolve { value, .. } => value.as_ref().map_or(0, Json::estimated_size),
             Self::Unset { .. } | Self::Increment { .. } | Self::Revert { .. } | Self::Remove => 0,
         }
     }

@@ -79,13 +79,15 @@ impl Json {
     }
 
     /// Estimated memory use in bytes.
-    #[doc(alias = "estimated_size")]
-    pub fn weight(&self) -> usize {
+    pub fn estimated_size(&self) -> usize {
         let own = std::mem::size_of::<Self>();
         match self {
-            Self::List(items) => own + items.iter().map(Self::weight).sum::<usize>(),
+            Self::List(items) => own + items.iter().map(Self::estimated_size).sum::<usize>(),
             Self::Map(members) => {
-                own + members.iter().map(|(name, value)| 48 + name.len() + value.weight()).sum::<usize>()
+                own + members
+                    .iter()
+                    .map(|(name, value)| 48 + name.len() + value.estimated_size())
+                    .sum::<usize>()
             }
             Self::Text(text) | Self::String(text) => own + text.len(),
             Self::Bytes(bytes) => own + bytes.len(),

@@ -17,7 +17,7 @@ pub fn edit_bytes(edit: &Edit) -> usize {
         Edit::Patch(patch) => patch.steps().iter().map(maps_of_step).sum(),
         _ => 0,
     };
-    edit.weight() + maps * MAP_BYTES
+    edit.estimated_size() + maps * MAP_BYTES
 }
 
 fn maps_of_step(step: &PatchStep) -> usize {

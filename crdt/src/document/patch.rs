@@ -129,13 +129,12 @@ impl Patch {
     }
 
     /// Estimated memory use in bytes.
-    #[doc(alias = "estimated_size")]
-    pub fn weight(&self) -> usize {
+    pub fn estimated_size(&self) -> usize {
         let pointer = |pointer: &Pointer| pointer.steps().iter().map(|step| 24 + step.len()).sum::<usize>();
         let of_step = |step: &PatchStep| match step {
             PatchStep::Add { path, value }
             | PatchStep::Replace { path, value }
-            | PatchStep::Test { path, value } => pointer(path) + value.weight(),
+            | PatchStep::Test { path, value } => pointer(path) + value.estimated_size(),
             PatchStep::Move { from, path } | PatchStep::Copy { from, path } => pointer(from) + pointer(path),
             PatchStep::Remove { path } => pointer(path),
         };

@@ -40,7 +40,6 @@ const MAP_BYTES: usize = 11 * size_of::<(String, Member)>();
 /// State of the fast path, which edits map fields without building the automerge document.
 ///
 /// It produces the same changes as a full document, and declines edits that it cannot handle.
-#[doc(alias = "fast path")]
 #[derive(Debug)]
 pub struct PlainDocument {
     index: Index,

@@ -31,7 +31,7 @@ use minicbor::{Decode, Encode};
 use super::index::{Index, Kind};
 use super::origin::Origin;
 use super::tag::{Intent, Mark, Settlement};
-use super::{Document, RULES, Stamp};
+use super::{Document, Stamp, VALIDATION_VERSION};
 use crate::base::id::{Actor, ChangeHash};
 use crate::history::chunk::ChangeChunk;
 use crate::history::{ChangeCounts, Floor, HistoryTotals};
@@ -43,7 +43,7 @@ pub(crate) use scrub::{ScrubKey, Unscrubbed};
 
 /// Versions of the merge rules, in the upper half, and of the validation rules. A snapshot keeps only what its own merge
 /// rules need, so one from another version is rebuilt. So is a stored value.
-pub(crate) const SNAPSHOT_RULES: u32 = 6 << 16 | RULES;
+pub(crate) const SNAPSHOT_RULES: u32 = 6 << 16 | VALIDATION_VERSION;
 /// Estimated stored size in bytes of a change and of an operation, excluding names and values.
 const CHANGE_BYTES: usize = 64;
 const OP_BYTES: usize = 4;

@@ -14,7 +14,7 @@ use automerge::{Automerge, ObjId};
 use super::edit::MERGED_HEADS_MAX;
 use super::index::Clock;
 use super::read::{Crashed, Node, View};
-use super::{Commit, Document, Edit, EditError, Json, LocalChange, Pointer, PoisonReason, ReadError};
+use super::{Commit, Document, Edit, EditError, Json, LocalChange, Pointer, ReadError, RejectionReason};
 use crate::base::id::ChangeHash;
 use crate::history::chunk::{ChangeChunk, Serial};
 
@@ -81,9 +81,9 @@ impl Document {
         let changes = Vec::from_iter(concurrent.iter().map(|change| change.bytes.as_slice()));
         match merged.apply(&changes).first().map(|poison| poison.reason) {
             None => {}
-            Some(PoisonReason::NoRoom) => return Err(EditError::Exhausted),
+            Some(RejectionReason::NoRoom) => return Err(EditError::Exhausted),
             // The change creates the document, so a snapshot cannot take it.
-            Some(PoisonReason::Dependency(_)) => return Ok(None),
+            Some(RejectionReason::Dependency(_)) => return Ok(None),
             Some(_) => return Err(EditError::Crash),
         }
         let put = Edit::Put { value: merged.read(None, None)?, base: None };

@@ -70,8 +70,7 @@ impl Document {
     }
 
     /// The earliest timestamp of any change, in seconds since 1970.
-    #[doc(alias = "earliest_timestamp")]
-    pub fn earliest_claim(&self) -> Option<i64> {
+    pub fn earliest_timestamp(&self) -> Option<i64> {
         self.index.earliest_claim()
     }
 
@@ -146,7 +145,7 @@ mod tests {
         assert_eq!(document.heads_up_to(9), [], "the late clock rests on a change that claims 10");
         assert_eq!(document.heads_up_to(10), [third]);
         assert_eq!(document.heads_up_to(30), both);
-        assert_eq!(document.earliest_claim(), Some(5));
+        assert_eq!(document.earliest_timestamp(), Some(5));
         assert!(document.contains(&first));
     }
 

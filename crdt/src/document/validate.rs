@@ -2,7 +2,7 @@
 //!
 //! The verdict depends only on the change and its causal past, so all nodes agree regardless of arrival order.
 //! Automerge can apply the accepted changes in any causal order and batching, and the result is always the same
-//! document, with a loadable file. Each rule has a [`PoisonReason`].
+//! document, with a loadable file. Each rule has a [`RejectionReason`].
 //!
 //! Stateless rules are in `chunk` and `canonical`, and document size limits are in `capacity`.
 //!
@@ -10,7 +10,7 @@
 //! change must include. A *retired* actor has no change left in the snapshot, and a *stub* is an operation kept without
 //! its value. An operation's *predecessors* are the values that it replaces, deletes or increments.
 
-use super::apply::PoisonReason;
+use super::apply::RejectionReason;
 use super::digest;
 use super::index::{
     ActorRef, ChangeRef, Clock, Effect, Index, Kind, Mark, NONE, NewChange, Object, ObjectRef, Op, OpRef,
@@ -22,7 +22,7 @@ use crate::base::limits::{COUNTER_START_MAX, COUNTER_STEP_MAX, DOCUMENT_DEPTH_MA
 use crate::history::chunk::{Action, ChangeChunk, Key, NonCanonical, OpId, Operation, Operations, Scalar};
 
 /// Validates a parsed change and adds it to the index. On failure the index is unchanged.
-pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Result<(), PoisonReason> {
+pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Result<(), RejectionReason> {
     check(index, chunk, bytes, |_, _| ()).map(|valid| valid.commit(index, chunk))
 }
 
@@ -40,17 +40,17 @@ pub(super) fn check<'a>(
     chunk: &ChangeChunk,
     bytes: &'a [u8],
     each: impl FnMut(&Index, &Operation<'a, '_>),
-) -> Result<Valid, PoisonReason> {
+) -> Result<Valid, RejectionReason> {
     let dependencies = &chunk.dependencies;
     if let Some(missing) = dependencies.iter().find(|hash| !index.can_follow(hash)) {
-        return Err(PoisonReason::Dependency(*missing));
+        return Err(RejectionReason::Dependency(*missing));
     }
     // The clock omits dependencies on retired actors (see `snapshot`). That is safe because the horizon covers them,
     // and a trimmed document only accepts changes whose past includes the horizon.
     let clock = index.past(dependencies);
     if index.base().is_some_and(|base| !clock.includes(&base.horizon)) {
         // This rejection is not final: the caller retries from an older snapshot or the whole history.
-        return Err(PoisonReason::Dependency(index.node(0).hash));
+        return Err(RejectionReason::Dependency(index.node(0).hash));
     }
     let start_op = check_sequence(index, chunk)?;
     let mut operations = chunk.operations(bytes).map_err(malformed)?;
@@ -85,12 +85,12 @@ impl Valid {
 }
 
 /// Never reached for a change that passed [`super::canonical`].
-fn malformed(_: NonCanonical) -> PoisonReason {
-    PoisonReason::Malformed
+fn malformed(_: NonCanonical) -> RejectionReason {
+    RejectionReason::Malformed
 }
 
 /// Checks a change's sequence number and operation counters, and returns its first counter.
-fn check_sequence(index: &Index, change: &ChangeChunk) -> Result<u32, PoisonReason> {
+fn check_sequence(index: &Index, change: &ChangeChunk) -> Result<u32, RejectionReason> {
     // An actor's first change depends on none of its own changes. A later one depends on exactly the previous one.
     let this_op = index.seqs_of_actor(change.actor, &change.dependencies);
     let follows = match this_op.as_slice() {
@@ -99,16 +99,16 @@ fn check_sequence(index: &Index, change: &ChangeChunk) -> Result<u32, PoisonReas
         _ => false,
     };
     if !follows {
-        return Err(PoisonReason::Sequence);
+        return Err(RejectionReason::Sequence);
     }
     if index.tip(change.actor).map_or(0, |tip| tip.seq) >= change.seq {
-        return Err(PoisonReason::Fork);
+        return Err(RejectionReason::Fork);
     }
     let past_max = change.dependencies.iter().filter_map(|hash| index.max_op(hash)).max().unwrap_or(0);
-    let start_op = u32::try_from(change.start_op).map_err(|_| PoisonReason::StartOp)?;
+    let start_op = u32::try_from(change.start_op).map_err(|_| RejectionReason::StartOp)?;
     let end = change.start_op + change.ops;
     if start_op != past_max + 1 || end >= OP_COUNTER_MAX {
-        return Err(PoisonReason::StartOp);
+        return Err(RejectionReason::StartOp);
     }
     Ok(start_op)
 }
@@ -129,7 +129,7 @@ impl Checker<'_> {
         &mut self,
         operations: &mut Operations<'a>,
         mut each: impl FnMut(&Index, &Operation<'a, '_>),
-    ) -> Result<(), PoisonReason> {
+    ) -> Result<(), RejectionReason> {
         while let Some(op) = operations.next().map_err(malformed)? {
             self.op(&op)?;
             each(self.index, &op);
@@ -137,7 +137,7 @@ impl Checker<'_> {
         Ok(())
     }
 
-    fn op(&mut self, op: &Operation<'_, '_>) -> Result<(), PoisonReason> {
+    fn op(&mut self, op: &Operation<'_, '_>) -> Result<(), RejectionReason> {
         let this_op = self.index.next_op();
         let first = *self.first.get_or_insert(this_op);
         let counter = self.start_op + (this_op - first);
@@ -176,10 +176,10 @@ impl Checker<'_> {
         self.index.find(actor, counter).filter(|op| self.index.covers(self.clock, self.index.op(*op).change))
     }
 
-    fn object(&self, object: Option<OpId>) -> Result<ObjectRef, PoisonReason> {
+    fn object(&self, object: Option<OpId>) -> Result<ObjectRef, RejectionReason> {
         let Some(id) = object else { return Ok(ROOT) };
-        let op = self.resolve(id).ok_or(PoisonReason::UnknownObject)?;
-        self.index.made(op).filter(|_| !self.index.is_stub(op)).ok_or(PoisonReason::UnknownObject)
+        let op = self.resolve(id).ok_or(RejectionReason::UnknownObject)?;
+        self.index.made(op).filter(|_| !self.index.is_stub(op)).ok_or(RejectionReason::UnknownObject)
     }
 
     /// Validates an operation's key and converts it to the index's form: an interned field name, or the operation that
@@ -190,19 +190,19 @@ impl Checker<'_> {
         object: ObjectRef,
         kind: Kind,
         this_op: OpRef,
-    ) -> Result<u32, PoisonReason> {
+    ) -> Result<u32, RejectionReason> {
         match (op.key, kind) {
             (Key::Member(name), Kind::Map) if !op.insert => Ok(self.index.intern(name)),
             (Key::Head, Kind::List | Kind::Text) if op.insert => Ok(this_op),
             (Key::Element(id), Kind::List | Kind::Text) => {
-                let element = self.resolve(id).ok_or(PoisonReason::UnknownElement)?;
+                let element = self.resolve(id).ok_or(RejectionReason::UnknownElement)?;
                 let found = self.index.op(element);
                 if found.object != object || !found.insert {
-                    return Err(PoisonReason::UnknownElement);
+                    return Err(RejectionReason::UnknownElement);
                 }
                 Ok(if op.insert { this_op } else { element })
             }
-            _ => Err(PoisonReason::KeyKind),
+            _ => Err(RejectionReason::KeyKind),
         }
     }
 
@@ -214,10 +214,10 @@ impl Checker<'_> {
         key: u32,
         effect: Effect,
         counter: u32,
-    ) -> Result<OpRef, PoisonReason> {
+    ) -> Result<OpRef, RejectionReason> {
         let needed = matches!(effect, Effect::Delete | Effect::Increment);
         if (op.insert && !op.predecessors.is_empty()) || (needed && op.predecessors.is_empty()) {
-            return Err(PoisonReason::Predecessor);
+            return Err(RejectionReason::Predecessor);
         }
         let mut counters = 0;
         let mut last = None;
@@ -225,10 +225,10 @@ impl Checker<'_> {
         for id in op.predecessors {
             // Predecessors are sorted, so duplicates are adjacent.
             if last == Some(id) || id.counter >= u64::from(counter) {
-                return Err(PoisonReason::Predecessor);
+                return Err(RejectionReason::Predecessor);
             }
             last = Some(id);
-            let value = self.resolve(*id).ok_or(PoisonReason::Predecessor)?;
+            let value = self.resolve(*id).ok_or(RejectionReason::Predecessor)?;
             let found = self.index.op(value);
             // A predecessor must be a value at the same object and key, whose contents no snapshot has dropped.
             if found.object != object
@@ -236,7 +236,7 @@ impl Checker<'_> {
                 || !found.effect.is_value()
                 || self.index.is_stub(value)
             {
-                return Err(PoisonReason::Predecessor);
+                return Err(RejectionReason::Predecessor);
             }
             counters += usize::from(found.effect == Effect::Counter);
             // If this change wrote the predecessor too, follow its link to the value from before the change.
@@ -245,15 +245,15 @@ impl Checker<'_> {
             self.index.push_predecessor(value);
         }
         if effect == Effect::Increment && counters == 0 {
-            return Err(PoisonReason::NoCounter);
+            return Err(RejectionReason::NoCounter);
         }
         Ok(replaced)
     }
 }
 
-fn deeper(depth: u8) -> Result<u8, PoisonReason> {
+fn deeper(depth: u8) -> Result<u8, RejectionReason> {
     let deeper = depth.checked_add(1).filter(|depth| usize::from(*depth) <= DOCUMENT_DEPTH_MAX);
-    deeper.ok_or(PoisonReason::TooDeep)
+    deeper.ok_or(RejectionReason::TooDeep)
 }
 
 fn within(number: i64, bound: i64) -> bool {
@@ -261,29 +261,29 @@ fn within(number: i64, bound: i64) -> bool {
 }
 
 /// Validates an action. Returns its effect and the kind of object it creates, if any.
-fn effect(action: Action<'_>) -> Result<(Effect, Option<Kind>), PoisonReason> {
+fn effect(action: Action<'_>) -> Result<(Effect, Option<Kind>), RejectionReason> {
     match action {
         Action::MakeMap => Ok((Effect::Make, Some(Kind::Map))),
         Action::MakeList => Ok((Effect::Make, Some(Kind::List))),
         Action::MakeText => Ok((Effect::Make, Some(Kind::Text))),
         Action::Delete => Ok((Effect::Delete, None)),
-        Action::Increment(by) if !within(by, COUNTER_STEP_MAX) => Err(PoisonReason::CounterRange),
+        Action::Increment(by) if !within(by, COUNTER_STEP_MAX) => Err(RejectionReason::CounterRange),
         Action::Increment(_) => Ok((Effect::Increment, None)),
         Action::Put(Scalar::Counter(start)) if !within(start, COUNTER_START_MAX) => {
-            Err(PoisonReason::CounterRange)
+            Err(RejectionReason::CounterRange)
         }
         Action::Put(Scalar::Counter(_)) => Ok((Effect::Counter, None)),
-        Action::Put(Scalar::Float(number)) if !number.is_finite() => Err(PoisonReason::NotFinite),
+        Action::Put(Scalar::Float(number)) if !number.is_finite() => Err(RejectionReason::NotFinite),
         Action::Put(_) => Ok((Effect::Scalar, None)),
-        Action::Unsupported => Err(PoisonReason::Unsupported),
+        Action::Unsupported => Err(RejectionReason::Unsupported),
     }
 }
 
 /// A text allows only single-character insertions and deletions, so that its positions count characters.
-fn check_text(op: &Operation<'_, '_>, effect: Effect) -> Result<(), PoisonReason> {
+fn check_text(op: &Operation<'_, '_>, effect: Effect) -> Result<(), RejectionReason> {
     let fits = match op.action {
         Action::Put(Scalar::Text(text)) => op.insert && text.chars().count() == 1,
         _ => effect == Effect::Delete && !op.insert,
     };
-    if fits { Ok(()) } else { Err(PoisonReason::NotText) }
+    if fits { Ok(()) } else { Err(RejectionReason::NotText) }
 }

@@ -58,8 +58,7 @@ pub const PRUNES_MAX: usize = 4;
 pub const PRUNE_RETURN_MAX: Duration = Duration::from_secs(120);
 /// Time for which a member that redialled after pruning is exempt from pruning. Too short, and its connection flaps;
 /// too long, and it occupies a slot after it has found other peers.
-#[doc(alias = "prune exemption")]
-pub const SPARED_TIME: Duration = Duration::from_secs(24 * 60 * 60);
+pub const PRUNE_EXEMPTION: Duration = Duration::from_secs(24 * 60 * 60);
 /// A connection that breaks before this age counts as a failed dial. An older one resets the failure count.
 pub const STABLE_AGE: Duration = Duration::from_secs(10);
 /// After connectivity returns, the backoff of all other peers is reset at random times within this window.

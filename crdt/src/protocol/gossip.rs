@@ -1,6 +1,6 @@
 //! Gossip frames and their stateless validation.
 //!
-//! A payload is one [`Frame`], encrypted with the space's epoch key. [`Screener`] decrypts payloads and decodes
+//! A payload is one [`Frame`], encrypted with the space's epoch key. [`MessageValidator`] decrypts payloads and decodes
 //! anti-entropy messages on any thread. It runs every check that needs no history, which keeps that work off the
 //! replica's single thread.
 //!
@@ -9,12 +9,12 @@
 
 pub(crate) mod outgoing;
 pub mod router;
-pub(crate) mod screener;
+pub(crate) mod validator;
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Decoder, Encode};
 
-pub use screener::{Screener, Spread};
+pub use validator::{MessageValidator, Spread};
 
 use crate::base::bounded::decode_list;
 use crate::base::codec::{self, CodecError};
@@ -26,9 +26,9 @@ use crate::history::delta::{Announcement, Delta, DeltaFault, VerifiedAnnouncemen
 use crate::history::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::history::proof::VerifiedFork;
 use crate::protocol::admission::DeltaRefused;
-use crate::protocol::budget::Offence;
 use crate::protocol::entry::Version;
-use crate::protocol::membership::{BeaconError, Hearsay, VerifiedBeacon};
+use crate::protocol::membership::{HeartbeatError, RelayedHeartbeat, VerifiedHeartbeat};
+use crate::protocol::rate_limit::Offence;
 use crate::protocol::sync::confirm::{Ack, ConfirmRequest, Envelope, PushedAnswer, PushedRequest, Signed};
 use crate::protocol::sync::retention::RetentionAnswer;
 use crate::protocol::sync::{MessageError, Request, Response};
@@ -77,7 +77,7 @@ pub enum Frame {
     Statement(#[n(0)] ByteVec),
     /// An encoded heartbeat.
     #[n(3)]
-    Beacon(#[n(0)] ByteVec),
+    Heartbeat(#[n(0)] ByteVec),
     /// A signed request for confirmation.
     #[n(16)]
     ConfirmRequest(#[n(0)] Envelope),
@@ -89,7 +89,6 @@ fn decode_deltas<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<Delta>, mini
 
 impl Frame {
     /// Encodes and encrypts the frame.
-    #[doc(alias = "encrypt")]
     pub fn seal(&self, key: &EpochKey) -> Vec<u8> {
         seal::seal(key, &codec::encode(self))
     }
@@ -121,7 +120,7 @@ pub enum Refused {
     Statement(#[from] StatementError),
     /// The heartbeat is malformed or not signed by its author.
     #[error(transparent)]
-    Beacon(#[from] BeaconError),
+    Heartbeat(#[from] HeartbeatError),
     /// The announcement does not match the signature of the delta's author.
     #[error(transparent)]
     Announcement(#[from] DeltaFault),
@@ -142,7 +141,7 @@ impl Refused {
             Self::Delta(refused) => refused.code(),
             Self::Incarnation(_) => "bad_incarnation",
             Self::Statement(error) => error.code(),
-            Self::Beacon(_) => "bad_beacon",
+            Self::Heartbeat(_) => "bad_beacon",
             Self::Announcement(fault) => fault.code(),
             Self::Crash => "screening_failed",
         }
@@ -150,7 +149,6 @@ impl Refused {
 
     /// Returns the sender's protocol violation, or `None` if an honest node could have sent this, such as a payload
     /// with an unknown key or kind.
-    #[doc(alias = "protocol violation")]
     pub fn offence(&self) -> Option<Offence> {
         match self {
             Self::UnknownTopic | Self::Sealed(_) | Self::Crash => None,
@@ -161,9 +159,9 @@ impl Refused {
             Self::Delta(DeltaRefused::Fault(fault)) | Self::Announcement(fault) => Some(fault_offence(fault)),
             Self::Incarnation(_) => Some(Offence::BadSignature),
             Self::Statement(error) => statement_offence(error),
-            Self::Beacon(BeaconError::Codec(error)) => codec_offence(error),
-            Self::Beacon(BeaconError::TooLong(_)) => Some(Offence::Garbage),
-            Self::Beacon(BeaconError::Signature(_)) => Some(Offence::BadSignature),
+            Self::Heartbeat(HeartbeatError::Codec(error)) => codec_offence(error),
+            Self::Heartbeat(HeartbeatError::TooLong(_)) => Some(Offence::Garbage),
+            Self::Heartbeat(HeartbeatError::Signature(_)) => Some(Offence::BadSignature),
         }
     }
 }
@@ -196,19 +194,18 @@ pub(crate) fn statement_offence(error: &StatementError) -> Option<Offence> {
 }
 
 /// A delta after stateless validation.
-#[doc(alias = "ValidatedDelta")]
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are verified, so a box would only cost")]
-pub enum ScreenedDelta {
+pub enum ValidatedDelta {
     /// The signature and structure are valid. Includes the incarnation if it was attached.
     Verified(VerifiedDelta, Option<VerifiedIncarnation>),
-    /// The screener does not have the delta's incarnation, but the replica may.
+    /// The validator does not have the delta's incarnation, but the replica may.
     Unverified(Delta),
     /// The delta is invalid.
     Refused(Refused),
 }
 
-impl ScreenedDelta {
+impl ValidatedDelta {
     /// The delta's item key, unless the delta was rejected.
     pub(crate) fn item(&self) -> Option<ItemKey> {
         match self {
@@ -220,37 +217,34 @@ impl ScreenedDelta {
 }
 
 /// An announcement after stateless validation.
-#[doc(alias = "ValidatedAnnouncement")]
 #[derive(Clone, Debug)]
-pub enum ScreenedAnnouncement {
+pub enum ValidatedAnnouncement {
     /// The signature is valid. Includes the incarnation if it was attached.
     Verified(VerifiedAnnouncement, Option<VerifiedIncarnation>),
-    /// The screener does not have the announcement's incarnation, but the replica may.
+    /// The validator does not have the announcement's incarnation, but the replica may.
     Unverified(Announcement),
 }
 
 /// The validation result for one statement of a list.
-#[doc(alias = "ValidatedStatement")]
-pub type ScreenedStatement = Result<VerifiedStatement, StatementError>;
+pub type ValidatedStatement = Result<VerifiedStatement, StatementError>;
 
 /// A gossip payload after stateless validation.
-#[doc(alias = "ValidatedFrame")]
 #[derive(Clone, Debug)]
-pub enum ScreenedFrame {
+pub enum ValidatedFrame {
     /// A delta.
-    Delta(ScreenedDelta),
+    Delta(ValidatedDelta),
     /// Several deltas of one author, each validated separately, and its request for confirmation.
-    Deltas(Vec<ScreenedDelta>, Option<Box<PushedRequest>>),
+    Deltas(Vec<ValidatedDelta>, Option<Box<PushedRequest>>),
     /// A neighbour's answer to such a request.
     Confirmed(PushedAnswer),
     /// A delta to be fetched.
-    Announcement(ScreenedAnnouncement),
+    Announcement(ValidatedAnnouncement),
     /// A put of an expiring entry.
     Entry(Signed<Version>),
     /// A charter statement.
     Statement(VerifiedStatement),
     /// A heartbeat.
-    Beacon(VerifiedBeacon),
+    Heartbeat(VerifiedHeartbeat),
     /// A request for confirmation.
     ConfirmRequest(Signed<ConfirmRequest>),
     /// The payload was rejected.
@@ -258,22 +252,21 @@ pub enum ScreenedFrame {
 }
 
 /// An anti-entropy response after stateless validation.
-#[doc(alias = "ValidatedResponse")]
 #[derive(Clone, Debug)]
-pub enum ScreenedAnswer {
+pub enum ValidatedResponse {
     /// Deltas, each validated separately.
     Deltas {
         /// The attached incarnations, except those with invalid signatures.
         incarnations: Vec<VerifiedIncarnation>,
         /// The deltas.
-        deltas: Vec<ScreenedDelta>,
+        deltas: Vec<ValidatedDelta>,
         /// True if the response is truncated.
         more: bool,
     },
     /// Statements that this node lacks, and the responder's tips.
     Statements {
         /// The statements, each after those it cites.
-        statements: Vec<ScreenedStatement>,
+        statements: Vec<ValidatedStatement>,
         /// The tips in the request that the responder lacks.
         lacking: Vec<StatementId>,
         /// True if the response is truncated.
@@ -282,7 +275,7 @@ pub enum ScreenedAnswer {
         tips: Vec<StatementId>,
     },
     /// The response to a join request: the statements that make this node a member.
-    Joined(Vec<ScreenedStatement>),
+    Joined(Vec<ValidatedStatement>),
     /// Baselines and receipts, or blobs.
     Retention(RetentionAnswer),
     /// Any other response.
@@ -292,20 +285,19 @@ pub enum ScreenedAnswer {
 }
 
 /// An anti-entropy request after stateless validation.
-#[doc(alias = "ValidatedRequest")]
 #[derive(Clone, Debug)]
-pub enum ScreenedRequest {
+pub enum ValidatedRequest {
     /// Statements this node lacks.
     TakeStatements {
         /// The space.
         space: SpaceId,
         /// The statements, each after those it cites.
-        statements: Vec<ScreenedStatement>,
+        statements: Vec<ValidatedStatement>,
     },
     /// Acknowledgements, each with its hop count.
     Acks(SpaceId, Vec<(Signed<Ack>, u8)>),
     /// Heartbeats that this node has missed.
-    Heartbeats(SpaceId, Vec<Hearsay>),
+    Heartbeats(SpaceId, Vec<RelayedHeartbeat>),
     /// Expiring entries, each with its remaining milliseconds.
     Entries(SpaceId, Vec<(Signed<Version>, u32)>),
     /// A proven fork.
@@ -316,7 +308,7 @@ pub enum ScreenedRequest {
     Refused(Refused),
 }
 
-impl ScreenedRequest {
+impl ValidatedRequest {
     /// The space that the request concerns, if any.
     pub fn space(&self) -> Option<SpaceId> {
         match self {

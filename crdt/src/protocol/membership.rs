@@ -1,13 +1,13 @@
 //! Membership and failure detection, based on heartbeats.
 //!
-//! Every node sends a periodic heartbeat ([`Beacon`]) in each of its spaces. Each other member is in one of four
+//! Every node sends a periodic heartbeat ([`Heartbeat`]) in each of its spaces. Each other member is in one of four
 //! states:
 //!
 //! - *Alive* while it is directly connected or its heartbeats arrive.
 //! - *Suspect* once its connection breaks, its heartbeats stop or a *loss report* names it. A node adds a loss report
 //!   to its own heartbeat when it loses a neighbour (a directly connected member). As in serf and foca, a node that is
 //!   reported lost refutes the report with an immediate heartbeat.
-//! - *Away* if nothing refutes the suspicion within [`SUSPECT_FOR`].
+//! - *Away* if nothing refutes the suspicion within [`SUSPICION_TIMEOUT`].
 //! - *Left* after it announces that it is leaving, until it sends another heartbeat or a *greeting*: the entry for this
 //!   space in the `Hello` that opens a sync session.
 //!
@@ -19,10 +19,10 @@
 //! The caller transports heartbeats and detects dead connections. It must report a silent connection as down within a
 //! few seconds.
 
-mod beacon;
 mod deadlines;
 mod departure;
 mod health;
+mod heartbeat;
 mod held;
 mod introductions;
 mod lag;
@@ -39,17 +39,17 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 
-pub use beacon::{Beacon, BeaconError, Facts, Lost, VerifiedBeacon};
 pub(crate) use departure::Departure;
-pub use memory::{Everybody, SightingRecord};
+pub use heartbeat::{Heartbeat, HeartbeatError, LossReport, NodeFacts, VerifiedHeartbeat};
+pub use memory::{Everybody, StoredMember};
 pub use roster::Roster;
 pub use schedule::{
-    BEACON_MEMBERS_FLAT, BEACON_PERIOD_MAX, BEACON_PERIOD_MIN, BEACON_PERIOD_PER_MEMBER, BEACON_SPACING_MIN,
-    CALM_DOUBLINGS_MAX, Holdings, own_beacon_period,
+    Fingerprints, HEARTBEAT_INTERVAL_MAX, HEARTBEAT_INTERVAL_MIN, HEARTBEAT_INTERVAL_PER_MEMBER,
+    HEARTBEAT_MEMBERS_FLAT, HEARTBEAT_SPACING_MIN, IDLE_DOUBLINGS_MAX, interval_for,
 };
-pub use state::{Progress, Reason, Seen, Sighting, State, StateChange};
-pub use view::{Hearsay, View};
+pub use state::{MemberRecord, Progress, Reason, Seen, State, StateChange};
 pub(crate) use view::{Liveness, ShortKey};
+pub use view::{RelayedHeartbeat, View};
 
 use self::deadlines::Deadlines;
 use self::health::Health;
@@ -61,15 +61,13 @@ use crate::base::time::{Moment, Now, WallTime};
 use crate::charter::{Label, WriteOff, WriteOffs};
 
 /// Heartbeat intervals of silence after which a member is suspect. Two lost heartbeats are tolerated.
-#[doc(alias = "missed heartbeats")]
-pub const BEACONS_MISSED: u32 = 3;
+pub const HEARTBEATS_MISSED: u32 = 3;
 /// Base suspicion timeout: the time that a suspect has to refute the suspicion.
 ///
 /// It is long enough for a refutation, which takes a few round trips, and short enough that every node marks a dead
 /// member as away within ten seconds. The timeout is longer if this node was paused or reported lost, or if the member
 /// recently recovered from suspicion.
-#[doc(alias = "suspicion timeout")]
-pub const SUSPECT_FOR: Duration = Duration::from_secs(4);
+pub const SUSPICION_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum counter gap between one author's heartbeats that is attributed to reordering in transit.
 const REORDERING_MAX: u64 = 16;
 /// Number of unrefuted loss reports after which a neighbour sends no more. Connections time out seconds apart, and each
@@ -77,16 +75,15 @@ const REORDERING_MAX: u64 = 16;
 const LOSS_REPORTS_ENOUGH: u8 = 3;
 
 /// The membership state and failure detector of one space.
-#[doc(alias = "membership", alias = "failure detector")]
 #[derive(Debug)]
 pub struct Presence {
     space: SpaceId,
     own: AuthorKey,
     schedule: HeartbeatSchedule,
-    last_sent: Option<VerifiedBeacon>,
+    last_sent: Option<VerifiedHeartbeat>,
     /// True if this node is itself a member.
     belongs: bool,
-    members: BTreeMap<AuthorKey, Sighting>,
+    members: BTreeMap<AuthorKey, MemberRecord>,
     /// The members that are not *gone*. Only an ephemeral member can be gone: after its final leave announcement, or a
     /// set time of absence. It keeps its rights, but is no longer counted or waited for.
     expected: BTreeSet<AuthorKey>,
@@ -177,7 +174,7 @@ impl Presence {
         };
         self.members.entry(author).or_insert_with(|| {
             self.expected.insert(author);
-            Sighting::new(now, state, reason)
+            MemberRecord::new(now, state, reason)
         });
     }
 
@@ -185,30 +182,29 @@ impl Presence {
     ///
     /// A heartbeat with this node's own key and a higher counter comes from an earlier process whose clock was ahead.
     /// This node then continues above that counter.
-    #[doc(alias = "on_heartbeat")]
-    pub fn on_beacon(
+    pub fn on_heartbeat(
         &mut self,
         now: Moment,
         rng: &mut ChaCha8Rng,
-        beacon: VerifiedBeacon,
+        heartbeat: VerifiedHeartbeat,
     ) -> Vec<StateChange> {
-        let author = beacon.author;
-        if author == self.own && beacon.space == self.space && beacon.counter > self.schedule.counter {
-            self.schedule.overtaken(now, beacon.counter, self.expected.len());
+        let author = heartbeat.author;
+        if author == self.own && heartbeat.space == self.space && heartbeat.counter > self.schedule.counter {
+            self.schedule.overtaken(now, heartbeat.counter, self.expected.len());
         }
         let Some(sighting) = self.members.get_mut(&author) else {
             return Vec::new();
         };
-        if beacon.space != self.space || !sighting.is_new_heartbeat(beacon.counter) {
+        if heartbeat.space != self.space || !sighting.is_new_heartbeat(heartbeat.counter) {
             return Vec::new();
         }
-        let leaving = beacon.leaving;
-        let lost = beacon.lost.clone();
-        if sighting.is_new_version(&beacon) {
+        let leaving = heartbeat.leaving;
+        let lost = heartbeat.lost.clone();
+        if sighting.is_new_version(&heartbeat) {
             self.has_new_version = true;
             self.dirty.insert(author);
         }
-        sighting.store_heartbeat(beacon, now.into());
+        sighting.store_heartbeat(heartbeat, now.into());
         sighting.former_neighbour = false;
         self.schedule.cancel_report(author);
         let connected = self.connected.contains(&author);
@@ -328,46 +324,40 @@ impl Presence {
 
     /// Ends the heartbeat backoff if `holdings` differ from the last heartbeat or a member has returned. The next
     /// heartbeat is then due within the space's base interval, with jitter so that nodes do not all send at once.
-    #[doc(alias = "reset_backoff")]
-    pub fn notice(&mut self, now: Moment, rng: &mut ChaCha8Rng, holdings: Holdings) {
+    pub fn reset_backoff(&mut self, now: Moment, rng: &mut ChaCha8Rng, holdings: Fingerprints) {
         self.schedule.notice(now, rng, holdings, self.expected.len());
     }
 
     /// Returns true if this node's next heartbeat is due.
-    #[doc(alias = "heartbeat_due")]
-    pub fn beacon_due(&self, now: Moment) -> bool {
+    pub fn heartbeat_due(&self, now: Moment) -> bool {
         self.schedule.next() <= now
     }
 
     /// Schedules an early heartbeat, for a peer that has not received one from this node yet.
-    #[doc(alias = "schedule_heartbeat")]
-    pub fn speak_soon(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
+    pub fn schedule_heartbeat(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
         self.schedule.schedule_early(now + between(rng, Duration::ZERO, REPORT_JITTER));
     }
 
     /// Builds this node's next heartbeat and schedules the following one.
-    #[doc(alias = "heartbeat")]
-    pub fn beacon(
+    pub fn heartbeat(
         &mut self,
         now: Now,
         rng: &mut ChaCha8Rng,
         identity: &Identity,
-        facts: Facts,
-    ) -> VerifiedBeacon {
+        facts: NodeFacts,
+    ) -> VerifiedHeartbeat {
         let fingerprints = (facts.statements, facts.documents);
         self.schedule.on_sent(now.monotonic, rng, fingerprints, self.expected.len());
         self.sign_heartbeat(now, identity, facts, self.departure)
     }
 
     /// Returns true if another process is sending heartbeats in this space with this node's identity.
-    #[doc(alias = "has_duplicate_identity")]
-    pub fn has_twin(&self, now: Moment) -> bool {
+    pub fn has_duplicate_identity(&self, now: Moment) -> bool {
         self.schedule.has_twin(now)
     }
 
     /// Builds the leave announcement, this node's last heartbeat before it stops.
-    #[doc(alias = "leave announcement")]
-    pub fn farewell(&mut self, now: Now, identity: &Identity, facts: Facts) -> VerifiedBeacon {
+    pub fn announce_leave(&mut self, now: Now, identity: &Identity, facts: NodeFacts) -> VerifiedHeartbeat {
         self.sign_heartbeat(now, identity, facts, Some(Departure::Temporary))
     }
 
@@ -376,16 +366,16 @@ impl Presence {
         self.deadlines.next().into_iter().chain(self.belongs.then(|| self.schedule.next())).min()
     }
 
-    /// Returns a stored heartbeat to send back to the author of `beacon`, if the stored counter is well above the new
-    /// one. `beacon` must have come directly from its author.
+    /// Returns a stored heartbeat to send back to the author of `heartbeat`, if the stored counter is well above the new
+    /// one. `heartbeat` must have come directly from its author.
     ///
     /// The author's clock was set back, and its heartbeats are ignored until it continues above the stored counter.
     /// Each member gets at most one correction per minimum heartbeat interval.
-    pub fn correction(&mut self, now: Moment, beacon: &VerifiedBeacon) -> Option<&VerifiedBeacon> {
-        let sighting = self.members.get_mut(&beacon.author)?;
-        let is_recent = sighting.last_correction.is_some_and(|at| now.since(at) < BEACON_PERIOD_MIN);
-        let held = sighting.beacon.as_ref()?;
-        if is_recent || held.counter <= beacon.counter.saturating_add(REORDERING_MAX) {
+    pub fn correction(&mut self, now: Moment, heartbeat: &VerifiedHeartbeat) -> Option<&VerifiedHeartbeat> {
+        let sighting = self.members.get_mut(&heartbeat.author)?;
+        let is_recent = sighting.last_correction.is_some_and(|at| now.since(at) < HEARTBEAT_INTERVAL_MIN);
+        let held = sighting.heartbeat.as_ref()?;
+        if is_recent || held.counter <= heartbeat.counter.saturating_add(REORDERING_MAX) {
             return None;
         }
         sighting.last_correction = Some(now);
@@ -394,14 +384,13 @@ impl Presence {
 
     /// Charges one heartbeat to a member's rate limit. Returns false if the limit is exceeded or `author` is not a
     /// member.
-    #[doc(alias = "charge_heartbeat")]
-    pub fn may_speak(&mut self, now: Moment, author: AuthorKey) -> bool {
+    pub fn charge_heartbeat(&mut self, now: Moment, author: AuthorKey) -> bool {
         let sighting = self.members.get_mut(&author);
         sighting.is_some_and(|sighting| sighting.heartbeats.take(now, HEARTBEAT_RATE, 1).is_ok())
     }
 
     /// Every member but this node, ordered by key. Short-lived hosts that are gone are omitted.
-    pub fn members(&self) -> impl Iterator<Item = (AuthorKey, &Sighting)> {
+    pub fn members(&self) -> impl Iterator<Item = (AuthorKey, &MemberRecord)> {
         self.expected.iter().filter_map(|author| Some((*author, self.members.get(author)?)))
     }
 
@@ -419,20 +408,19 @@ impl Presence {
         let write_off = self.write_offs.of(member)?;
         let seen = self.members.get(&member)?;
         let is_heard = seen
-            .beacon
+            .heartbeat
             .as_ref()
             .is_some_and(|last| last.counter > write_off.counter && last.time > write_off.time);
         (!is_heard && !self.connected.contains(&member)).then_some(write_off)
     }
 
     /// Looks up a member.
-    pub fn member(&self, author: AuthorKey) -> Option<&Sighting> {
+    pub fn member(&self, author: AuthorKey) -> Option<&MemberRecord> {
         self.members.get(&author)
     }
 
     /// Returns true if this node is itself a member. A joining node is not until a member approves its join.
-    #[doc(alias = "is_member")]
-    pub fn belongs(&self) -> bool {
+    pub fn is_own_member(&self) -> bool {
         self.belongs
     }
 
@@ -452,8 +440,7 @@ impl Presence {
     }
 
     /// This node's current heartbeat interval.
-    #[doc(alias = "heartbeat_interval")]
-    pub fn own_period(&self) -> Duration {
+    pub fn heartbeat_interval(&self) -> Duration {
         self.schedule.period(self.expected.len())
     }
 
@@ -461,15 +448,15 @@ impl Presence {
         &mut self,
         now: Now,
         identity: &Identity,
-        facts: Facts,
+        facts: NodeFacts,
         departure: Option<Departure>,
-    ) -> VerifiedBeacon {
+    ) -> VerifiedHeartbeat {
         self.signed += 1;
         let counter = self.schedule.next_counter();
         let lost = self.schedule.take_reports(now.monotonic);
         // Reserved values of `period_ms` mark a leave announcement as final: an ephemeral node has nothing more to
         // deliver (`Drained`), or the node has deleted the space.
-        let beacon = Beacon {
+        let heartbeat = Heartbeat {
             space: self.space,
             author: self.own,
             counter,
@@ -477,14 +464,14 @@ impl Presence {
             period_ms: match departure {
                 Some(Departure::Drained) => departure::DRAINED_PERIOD,
                 Some(Departure::LeftSpace) => departure::LEFT_SPACE_PERIOD,
-                _ => u32::try_from(self.own_period().as_millis()).unwrap_or(u32::MAX),
+                _ => u32::try_from(self.heartbeat_interval().as_millis()).unwrap_or(u32::MAX),
             },
             leaving: departure.is_some(),
-            lost: lost.into_iter().map(|(author, counter)| Lost { author, counter }).collect(),
+            lost: lost.into_iter().map(|(author, counter)| LossReport { author, counter }).collect(),
             time: now.wall,
             signature: Signature([0; Signature::LEN]),
         };
-        self.last_sent.insert(VerifiedBeacon::sign(beacon, identity)).clone()
+        self.last_sent.insert(VerifiedHeartbeat::sign(heartbeat, identity)).clone()
     }
 
     /// Applies one loss report from the heartbeat of `reporter`.
@@ -493,7 +480,7 @@ impl Presence {
         now: Moment,
         rng: &mut ChaCha8Rng,
         reporter: AuthorKey,
-        lost: Lost,
+        lost: LossReport,
     ) -> Option<StateChange> {
         if lost.author == self.own {
             // Either the link is bad or this node was slow to respond, so its own suspicions may be false too.
@@ -527,7 +514,7 @@ impl Presence {
         let connected = self.connected.contains(&author);
         let sighting = self.members.get_mut(&author)?;
         sighting.deadline = match to {
-            State::Alive if !connected => Some(now + sighting.period() * BEACONS_MISSED),
+            State::Alive if !connected => Some(now + sighting.period() * HEARTBEATS_MISSED),
             State::Suspect => Some(now + self.health.suspicion_timeout(now, &sighting.recoveries)),
             State::Alive | State::Away | State::Left => None,
         };
@@ -553,7 +540,7 @@ impl Presence {
         // A returning member may have missed or forgotten this node's last heartbeat.
         self.schedule.member_returned |= matches!((from, to), (State::Away | State::Left, State::Alive));
         let change = StateChange { author, from, to, reason };
-        if !change.is_doubt() {
+        if !change.is_suspicion() {
             self.dirty.insert(author);
         }
         self.update_gone(now, author);

@@ -17,7 +17,7 @@ pub(crate) mod versions;
 
 pub use confirm::{Ack, ConfirmRequest, Signed};
 pub use message::*;
-pub use ranges::{Less, Reconciliation, items_asked};
+pub use ranges::{PeerBehind, Reconciliation, items_asked};
 pub(crate) use ranges::{answer_counting, offered};
 pub use tiles::{RANGES_MAX, RangeFingerprint, Tiles};
 pub use versions::DocumentSet;

@@ -28,7 +28,7 @@ use super::documents::entries::Entries;
 use super::documents::loads::queue::Loads;
 use super::documents::request_ids::RequestIds;
 use super::interface::options::Options;
-use super::interface::output::{Note, Output, Refusal};
+use super::interface::output::{LogEvent, Output, Refusal};
 use super::interface::status::Status;
 use super::maintenance::compaction::Compaction;
 use super::maintenance::purge::Purge;
@@ -46,7 +46,7 @@ use super::sync::waits::Waits;
 use crate::base::id::{DocumentName, Position, SpaceId};
 use crate::base::identity::Identity;
 use crate::base::time::{Moment, Now};
-use crate::protocol::gossip::Screener;
+use crate::protocol::gossip::MessageValidator;
 use crate::store::tables::{META_KEY, MetaRecord, SpaceRecord, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table, Timeline};
 use crate::view::{DocumentKey, WriterView};
@@ -68,7 +68,7 @@ pub(super) struct Core {
     options: Options,
     rng: ChaCha8Rng,
     nonces: NonceSource,
-    screener: Screener,
+    validator: MessageValidator,
     now: Moment,
     spaces: Spaces,
 
@@ -117,21 +117,21 @@ impl Core {
         now: Now,
     ) -> Result<Self, StoreError> {
         let peers = Peers::new(identity.key(), now.monotonic);
-        let screener = Screener::default();
+        let validator = MessageValidator::default();
         let mut core = Self {
             identity,
             options,
             timeline: Timeline::load(store)?,
             rng: ChaCha8Rng::from_seed(seed),
             nonces,
-            screener: screener.clone(),
+            validator: validator.clone(),
             spaces: Spaces::default(),
             documents: Documents::new(now.monotonic),
             loads: Loads::default(),
             request_ids: RequestIds::new(now.monotonic),
             entries: Entries::default(),
             anti_entropy: AntiEntropy::default(),
-            server: Server::new(screener.clone()),
+            server: Server::new(validator.clone()),
             commit_uncertain: false,
             peers,
             waits: Waits::default(),
@@ -139,7 +139,7 @@ impl Core {
             comparisons: Comparisons::default(),
             arrival: 0,
             now: now.monotonic,
-            compaction: Compaction::new(now.monotonic, screener),
+            compaction: Compaction::new(now.monotonic, validator),
             purge: Purge::new(now.monotonic),
             commit: 0,
         };
@@ -181,7 +181,7 @@ impl Core {
                     space.presence.on_peer_up(now.monotonic, *peer);
                 }
             }
-            space.refresh_key(&mut self.rng, &self.screener);
+            space.refresh_key(&mut self.rng, &self.validator);
         }
         self.spaces.replace(spaces);
         self.purge.reload(store)?;
@@ -330,7 +330,7 @@ impl Core {
     fn standing_outputs(&self) -> Vec<Output> {
         let topics = self.subscriptions().into_iter();
         let faults = self.spaces.values().flat_map(|space| space.faults.iter().cloned());
-        let faults = faults.map(|error| Output::Note(Note::StoreFault { error }));
+        let faults = faults.map(|error| Output::LogEvent(LogEvent::StoreFault { error }));
         topics
             .chain(self.peers.policy().blocked().map(|(peer, _)| Output::Block(peer)))
             .chain(faults)

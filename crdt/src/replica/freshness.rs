@@ -45,7 +45,7 @@ use crate::base::id::{AuthorKey, SpaceId};
 use crate::base::time::{Moment, Now};
 use crate::charter::{Charter, InviteState};
 use crate::history::ItemKey;
-use crate::protocol::membership::{Presence, Sighting, State};
+use crate::protocol::membership::{MemberRecord, Presence, State};
 use crate::store::tables::SpaceIndex;
 use crate::view::retention::lists_unknown_change;
 
@@ -207,7 +207,7 @@ impl Freshness {
     ) -> impl Iterator<Item = AuthorKey> {
         let is_final =
             |theirs: Claimed| theirs.awaited_seeds.is_none_or(|digest| digest == self.seeds.digest);
-        let is_behind_others = move |key, seen: &Sighting| {
+        let is_behind_others = move |key, seen: &MemberRecord| {
             self.copy.state == CopyState::Waiting(WaitReason::Founding)
                 && !presence.is_connected(key)
                 && seen.state == State::Alive

@@ -1,6 +1,6 @@
 //! Builds the status reports for this node and its spaces, members and peers.
 //!
-//! A `Sighting` is the failure detector's record of a member, and a `LastWord` is the progress that it last reported. A
+//! A `Sighting` is the failure detector's record of a member, and a `LastHeartbeat` is the progress that it last reported. A
 //! short-lived member is *gone* after its final leave announcement or a long absence. A member is *written off* if an
 //! admin has declared that it is not expected back. Both are reported as left.
 
@@ -11,7 +11,9 @@ use super::interface::options::Options;
 use super::interface::output::Refusal;
 use super::interface::recovery::{Incident, IncidentKind, Recovery};
 use super::interface::selection::{Selected, Selection};
-use super::interface::status::{ConnectionReport, LastWord, MemberReport, PeerReport, SpaceReport, Status};
+use super::interface::status::{
+    ConnectionReport, LastHeartbeat, MemberReport, PeerReport, SpaceReport, Status,
+};
 use super::members::peers::Peers;
 use super::members::raising;
 use super::state::space::Space;
@@ -22,7 +24,7 @@ use crate::base::codec;
 use crate::base::id::{AuthorKey, Position, SpaceId};
 use crate::base::time::Moment;
 use crate::charter::{InviteState, Member, StatementBody};
-use crate::protocol::membership::{Beacon, Progress, Reason, Sighting, SightingRecord, State};
+use crate::protocol::membership::{Heartbeat, MemberRecord, Progress, Reason, State, StoredMember};
 use crate::store::tables::{SpaceIndex, record};
 use crate::store::{StoreRead, Table};
 
@@ -49,7 +51,7 @@ impl Reporter<'_> {
             position,
             orphans: self.documents.orphans().len(),
             built: self.documents.built(),
-            has_twin: self.spaces.values().any(|space| space.presence.has_twin(now)),
+            has_twin: self.spaces.values().any(|space| space.presence.has_duplicate_identity(now)),
         }
     }
 
@@ -63,7 +65,7 @@ impl Reporter<'_> {
             membership: space.charter.member(self.own),
             has_ticket: space.ticket.is_some(),
             join_refused: space.join_refused.clone().or_else(|| self.own_removal(space)),
-            members: space.presence.member_count() + usize::from(space.presence.belongs()),
+            members: space.presence.member_count() + usize::from(space.presence.is_own_member()),
             documents: space.totals.documents,
             changes: space.totals.changes,
             bytes: if self.options.space_bytes_max.is_some() {
@@ -168,7 +170,7 @@ impl Reporter<'_> {
     /// Reports a space's members that are not gone, sorted by key.
     pub(crate) fn member_reports(&self, now: Moment, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
         let space = self.spaces.require(id)?;
-        let own = space.presence.belongs().then_some(self.own);
+        let own = space.presence.is_own_member().then_some(self.own);
         let keys = BTreeSet::from_iter(space.presence.members().map(|(key, _)| key).chain(own));
         Ok(keys
             .into_iter()
@@ -227,17 +229,17 @@ impl Reporter<'_> {
         });
         MemberReport {
             name: sighting
-                .and_then(|sighting| Some(sighting.beacon.as_ref()?.facts.name.as_str().to_owned()))
+                .and_then(|sighting| Some(sighting.heartbeat.as_ref()?.facts.name.as_str().to_owned()))
                 .or_else(|| self.name_of(member.key))
                 .or_else(|| Some(member.name.as_ref()?.as_str().to_owned())),
             this_node: member.key == self.own,
-            is_ephemeral: sighting.is_some_and(Sighting::is_ephemeral),
+            is_ephemeral: sighting.is_some_and(MemberRecord::is_ephemeral),
             state: standing.map(|(state, ..)| state),
             since: standing.map(|(.., since)| since),
             reason: standing.map(|(_, reason, _)| reason).filter(|_| !is_written_off),
             last_word: sighting.and_then(|sighting| {
                 let word = progress_of(space, now, sighting)?;
-                Some(LastWord { in_sync: word.in_sync && !self.cannot_sync(member.key), ..word })
+                Some(LastHeartbeat { in_sync: word.in_sync && !self.cannot_sync(member.key), ..word })
             }),
             connected: self.connected.contains_key(&member.key),
             round_trip: self.connected.get(&member.key).and_then(|peer| peer.round_trip),
@@ -294,12 +296,12 @@ impl Reporter<'_> {
 /// The name in a member's stored heartbeat, if that can be read.
 pub(crate) fn last_name(store: &dyn StoreRead, space: SpaceIndex, member: AuthorKey) -> Option<String> {
     let row = store.value(Table::Sightings, &space.sighting(member)).ok()??;
-    let bytes = record::<SightingRecord>(&row, "sighting record").ok()?.beacon?;
-    Some(codec::decode::<Beacon>(&bytes, "heartbeat").ok()?.facts.name.as_str().to_owned())
+    let bytes = record::<StoredMember>(&row, "sighting record").ok()?.heartbeat?;
+    Some(codec::decode::<Heartbeat>(&bytes, "heartbeat").ok()?.facts.name.as_str().to_owned())
 }
 
 /// Adds the changes that a member has written or sent since its report, so that it is not shown as lacking them.
-fn credited(word: LastWord, sighting: &Sighting) -> LastWord {
+fn credited(word: LastHeartbeat, sighting: &MemberRecord) -> LastHeartbeat {
     if sighting.delivered == 0 {
         return word;
     }
@@ -307,17 +309,17 @@ fn credited(word: LastWord, sighting: &Sighting) -> LastWord {
     // Each missing document takes a missing change.
     let documents =
         word.documents.max(word.own_documents.saturating_sub(word.own_changes.saturating_sub(changes)));
-    LastWord { changes, documents, ..word }
+    LastHeartbeat { changes, documents, ..word }
 }
 
 /// A member's progress, as far as this node knows.
-pub(crate) fn progress_of(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord> {
+pub(crate) fn progress_of(space: &Space, now: Moment, sighting: &MemberRecord) -> Option<LastHeartbeat> {
     Some(credited(last_word(space, now, sighting)?, sighting))
 }
 
-fn last_word(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord> {
-    let facts = &sighting.beacon.as_ref()?.facts;
-    let heartbeat = LastWord {
+fn last_word(space: &Space, now: Moment, sighting: &MemberRecord) -> Option<LastHeartbeat> {
+    let facts = &sighting.heartbeat.as_ref()?.facts;
+    let heartbeat = LastHeartbeat {
         age: sighting.heard?.age(now),
         name: facts.name.as_str().to_owned(),
         version: facts.version.as_str().to_owned(),
@@ -341,15 +343,15 @@ fn last_word(space: &Space, now: Moment, sighting: &Sighting) -> Option<LastWord
         Some((progress, at)) => {
             let in_sync = progress.fingerprint == space.items.fingerprint();
             let Progress { documents, changes, .. } = if in_sync { space.progress() } else { progress };
-            LastWord { age: now.since(at), documents, changes, in_sync, ..heartbeat }
+            LastHeartbeat { age: now.since(at), documents, changes, in_sync, ..heartbeat }
         }
         None => heartbeat,
     };
     Some(match sighting.greeted {
         Some(theirs) if theirs == space.items.fingerprint() => {
-            LastWord { documents: word.own_documents, changes: word.own_changes, in_sync: true, ..word }
+            LastHeartbeat { documents: word.own_documents, changes: word.own_changes, in_sync: true, ..word }
         }
-        Some(_) => LastWord { in_sync: false, ..word },
+        Some(_) => LastHeartbeat { in_sync: false, ..word },
         None => word,
     })
 }

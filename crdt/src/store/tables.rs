@@ -135,8 +135,7 @@ pub struct QuarantineRecord {
 
 impl QuarantineRecord {
     /// The record of a change that is quarantined only because it depends on a quarantined one.
-    #[doc(alias = "descendant")]
-    pub fn of_what_rests(since: Option<WallTime>) -> Self {
+    pub fn of_descendant(since: Option<WallTime>) -> Self {
         Self { reason: RESTS_ON_QUARANTINED.into(), code: None, since, rules: None }
     }
 
@@ -329,9 +328,8 @@ impl<'s> Transaction<'s> {
     }
 
     /// Marks the transaction as freeing space, so that a full store may use its reserve.
-    #[doc(alias = "free_space")]
-    pub fn make_room(&mut self) {
-        self.batch.make_room();
+    pub fn free_space(&mut self) {
+        self.batch.free_space();
     }
 
     /// Returns true if nothing was written.

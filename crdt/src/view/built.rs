@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::id::{Actor, ChangeHash, DocumentName};
 use crate::base::limits::BUILD_BYTES_MAX;
-use crate::document::{Document, Poison};
+use crate::document::{Document, RejectedChange};
 use crate::history::{Source, seqs};
 use crate::history::{changes_up_to, chunks_up_to, frontier};
 use crate::store::retention::BlobId;
@@ -61,7 +61,7 @@ impl BuiltView {
         store: &dyn StoreRead,
         space: SpaceIndex,
         name: &DocumentName,
-    ) -> Result<Vec<Poison>, StoreError> {
+    ) -> Result<Vec<RejectedChange>, StoreError> {
         self.refresh_by(store, space, name, BUILD_BYTES_MAX)
     }
 
@@ -72,7 +72,7 @@ impl BuiltView {
         space: SpaceIndex,
         name: &DocumentName,
         bytes_max: u64,
-    ) -> Result<Vec<Poison>, StoreError> {
+    ) -> Result<Vec<RejectedChange>, StoreError> {
         let quarantined = quarantined(store, space, name)?;
         let frontier = frontier(store, space, name)?;
         let is_lost = |(actor, seq): (&Actor, &u64)| {
@@ -141,7 +141,7 @@ impl BuiltView {
         space: SpaceIndex,
         name: &DocumentName,
         tips: &BTreeMap<Actor, FrontierRecord>,
-    ) -> Result<Vec<Poison>, StoreError> {
+    ) -> Result<Vec<RejectedChange>, StoreError> {
         let has_dependency =
             |hash: &ChangeHash| self.document.can_follow(hash) || self.quarantined.contains(hash);
         let changes = changes_up_to(store, space, name, tips, &self.known, &has_dependency)?;

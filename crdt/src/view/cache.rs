@@ -6,7 +6,6 @@ use super::DocumentKey;
 use crate::base::limits::DROPPED_REMEMBERED_MAX;
 
 /// Cache statistics: size, evictions and rebuilds.
-#[doc(alias = "stats")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Built {
     /// Estimated memory, in bytes.

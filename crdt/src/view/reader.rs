@@ -136,8 +136,7 @@ impl Reader {
     }
 
     /// Returns true if a document is cached or has a snapshot, so that reading it is fast. Does not count as a use.
-    #[doc(alias = "is_cached")]
-    pub fn is_at_hand(&self, key: &DocumentKey) -> bool {
+    pub fn is_cached(&self, key: &DocumentKey) -> bool {
         lock(&self.views).holds(key)
             || Source { store: self.store(), space: key.0, name: &key.1 }.has_snapshot() == Ok(true)
     }

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use super::SnapshotOffer;
 use crate::base::id::ChangeHash;
 use crate::base::limits::{APPLY_OPS_MAX, CHECK_BYTES_MAX};
-use crate::document::{Compactor, Poison, PoisonReason, Snapshot, percent_used};
+use crate::document::{Compactor, RejectedChange, RejectionReason, Snapshot, percent_used};
 use crate::history::{Frontier, HistoryTotals, Source, Stream};
 use crate::store::{StoreError, cache};
 
@@ -26,7 +26,7 @@ const FULL_PERCENT: u64 = 90;
 pub(crate) struct Replayed {
     pub(crate) snapshot: Snapshot,
     /// The rejected changes and their descendants, which the snapshot leaves out.
-    pub(crate) poison: Vec<Poison>,
+    pub(crate) poison: Vec<RejectedChange>,
 }
 
 /// The reason a replay did not finish.
@@ -112,19 +112,19 @@ impl Replay<'_> {
                 let culprit = change.chunk.dependencies.iter().find(|hash| refused.contains(hash));
                 let hash = change.chunk.hash;
                 let reason = match culprit.copied() {
-                    Some(culprit) => Some(PoisonReason::Dependency(culprit)),
+                    Some(culprit) => Some(RejectionReason::Dependency(culprit)),
                     None => match compactor.add(change.chunk, change.bytes) {
                         Ok(()) => None,
                         Err(reason) if is_untrimmed || compactor.is_final_rejection(reason) => Some(reason),
                         // This pass postponed trimming for the change but had to trim anyway: the history before it is
                         // too long to hold.
-                        Err(_) if counter < trim_from => Some(PoisonReason::NoRoom),
+                        Err(_) if counter < trim_from => Some(RejectionReason::NoRoom),
                         Err(_) => return Err(Stop::NeedsTrimmed(counter)),
                     },
                 };
                 if let Some(reason) = reason {
                     refused.insert(hash);
-                    poison.push(Poison { hash, reason });
+                    poison.push(RejectedChange { hash, reason });
                 }
             }
             let working = compactor.working();

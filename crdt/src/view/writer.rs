@@ -5,7 +5,8 @@ use super::{BuiltView, Effort, Refreshed};
 use crate::base::id::{Actor, ChangeHash, DocumentName};
 use crate::document::check::Fields;
 use crate::document::{
-    Commit, Document, Edit, EditError, Edited, Extent, Json, LocalChange, PlainDocument, Pointer, Poison,
+    Commit, Document, Edit, EditError, Edited, Extent, Json, LocalChange, PlainDocument, Pointer,
+    RejectedChange,
 };
 use crate::history::Source;
 use crate::store::tables::SpaceIndex;
@@ -38,8 +39,7 @@ impl WriterView {
     }
 
     /// Returns true if the next refresh rebuilds from the store, and so would miss changes that are not stored yet.
-    #[doc(alias = "rebuilds")]
-    pub fn starts_anew(&self) -> bool {
+    pub fn rebuilds(&self) -> bool {
         matches!(self, Self::Plain(plain) if plain.changes() > 0)
     }
 
@@ -52,7 +52,7 @@ impl WriterView {
         store: &dyn StoreRead,
         space: SpaceIndex,
         name: &DocumentName,
-    ) -> Result<Vec<Poison>, StoreError> {
+    ) -> Result<Vec<RejectedChange>, StoreError> {
         if self.is_new()
             && let Some(plain) = replay(Source { store, space, name })
         {

@@ -29,8 +29,8 @@ use starling_crdt::charter::{Charter, Draft, Genesis, Label, Statement, Statemen
 use starling_crdt::document::{Document, canonical};
 use starling_crdt::history::chunk::ChangeChunk;
 use starling_crdt::history::incarnation::{Incarnation, VerifiedIncarnation};
-use starling_crdt::protocol::admission::{screen_delta, screen_encoded_delta};
-use starling_crdt::protocol::gossip::{Frame, Screener};
+use starling_crdt::protocol::admission::{decode_delta, validate_delta};
+use starling_crdt::protocol::gossip::{Frame, MessageValidator};
 use starling_crdt::protocol::sync::{Request, Response, decode_message, encode_message};
 use starling_crdt::replica::Input;
 
@@ -67,12 +67,12 @@ fn epoch() -> EpochKey {
 static CERTIFICATE: LazyLock<VerifiedIncarnation> =
     LazyLock::new(|| VerifiedIncarnation::sign(&author(), SPACE, [2; 16], Vec::new()));
 
-/// A screener that knows the space and the author's incarnation, and the space's topic.
-static SCREENER: LazyLock<(Screener, Topic)> = LazyLock::new(|| {
-    let screener = Screener::default();
-    let topic = screener.learn_space(SPACE, epoch());
-    screener.learn_incarnation(CERTIFICATE.clone());
-    (screener, topic)
+/// A validator that knows the space and the author's incarnation, and the space's topic.
+static VALIDATOR: LazyLock<(MessageValidator, Topic)> = LazyLock::new(|| {
+    let validator = MessageValidator::default();
+    let topic = validator.learn_space(SPACE, epoch());
+    validator.learn_incarnation(CERTIFICATE.clone());
+    (validator, topic)
 });
 
 /// Asserts that the value survives an encode and decode round trip.
@@ -82,15 +82,15 @@ fn assert_round_trip<T: Encode<()> + for<'b> Decode<'b, ()> + PartialEq + std::f
 
 /// Fuzzes a gossip frame, encrypted with the space's key and with its contents signed by the author.
 pub fn frame(bytes: &[u8]) {
-    let (screener, topic) = &*SCREENER;
+    let (validator, topic) = &*VALIDATOR;
     if let Ok(frame) = decode::<Frame>(bytes, "gossip frame") {
         assert_round_trip(&frame);
         signed::frame(frame);
     }
     signed::entry(bytes);
-    let (space, _) = screener.screen_gossip(*topic, &seal(&epoch(), bytes));
+    let (space, _) = validator.validate_gossip(*topic, &seal(&epoch(), bytes));
     assert_eq!(space, Some(SPACE));
-    screener.screen_gossip(*topic, bytes);
+    validator.validate_gossip(*topic, bytes);
 }
 
 /// An incarnation's certificate.
@@ -183,13 +183,13 @@ pub fn pieces(mut bytes: &[u8]) -> Vec<&[u8]> {
 /// Fuzzes a raw delta, and a validly signed delta of arbitrary changes. An accepted delta must build a document whose
 /// file loads.
 pub fn delta(bytes: &[u8]) {
-    if let Ok(found) = screen_encoded_delta(bytes) {
+    if let Ok(found) = decode_delta(bytes) {
         assert_round_trip(&found);
-        let _ = screen_delta(found, &CERTIFICATE);
+        let _ = validate_delta(found, &CERTIFICATE);
     }
     let changes: Vec<Vec<u8>> = pieces(bytes).into_iter().map(framed).collect();
     let Some(made) = signed::delta_of(changes) else { return };
-    let Ok(verified) = screen_delta(made, &CERTIFICATE) else { return };
+    let Ok(verified) = validate_delta(made, &CERTIFICATE) else { return };
     let changes: Vec<&[u8]> = verified.changes().map(|(_, bytes)| bytes).collect();
     let mut whole = Document::new();
     let poison = whole.apply(&changes);
@@ -211,9 +211,9 @@ pub fn message(bytes: &[u8]) {
         assert_eq!(decode_message::<Response>(&encode_message(&response)).as_ref(), Ok(&response));
         signed::answer(response);
     }
-    let (screener, _) = &*SCREENER;
-    Input::asked(screener, author().key(), 0, bytes);
-    Input::answered(screener, author().key(), 0, bytes);
+    let (validator, _) = &*VALIDATOR;
+    Input::request(validator, author().key(), 0, bytes);
+    Input::response(validator, author().key(), 0, bytes);
 }
 
 /// Fuzzes a ticket, as raw text and with a valid checksum.

@@ -16,7 +16,7 @@ use starling_crdt::base::address::Address;
 use starling_crdt::base::feature::VERSION;
 use starling_crdt::base::id::{AuthorKey, Topic};
 use starling_crdt::base::time::{Moment, Now, WallTime};
-use starling_crdt::protocol::gossip::ScreenedAnswer;
+use starling_crdt::protocol::gossip::ValidatedResponse;
 use starling_crdt::protocol::sync::{MessageError, RefusalCode, Request, Response, decode_message};
 use starling_crdt::replica::{Input, MessageToken, Output, Verdict};
 
@@ -247,7 +247,7 @@ impl Mesh {
             }
         }
         let answered = effects.iter().map(|effect| match effect {
-            Output::Answer { body, .. } => body.len(),
+            Output::SendResponse { body, .. } => body.len(),
             _ => 0,
         });
         let most = &mut self.nodes[index].exchanged.answered_in_one_step;
@@ -287,13 +287,13 @@ impl Mesh {
                     );
                 }
             }
-            Output::Ask { peer, id, body } => {
+            Output::SendRequest { peer, id, body } => {
                 let traffic = &mut self.nodes[index].exchanged;
                 traffic.requests_sent += 1;
                 traffic.bytes += body.len();
                 self.ask(index, peer, id, &body);
             }
-            Output::Answer { peer, id, body } => {
+            Output::SendResponse { peer, id, body } => {
                 let traffic = &mut self.nodes[index].exchanged;
                 traffic.answers += 1;
                 traffic.bytes += body.len();
@@ -302,8 +302,8 @@ impl Mesh {
                     let time = self.line.map_or(0, |line| body.len() as u64 * 1_000_000 / line);
                     let peer = self.nodes[index].key;
                     let answer = match time < REQUEST_TIMEOUT {
-                        true => Input::answered(&self.nodes[to].replica.screener(), peer, id, &body),
-                        false => Input::Answered { peer, id, answer: Err("no answer in time".to_owned()) },
+                        true => Input::response(&self.nodes[to].replica.validator(), peer, id, &body),
+                        false => Input::Response { peer, id, answer: Err("no answer in time".to_owned()) },
                     };
                     self.send_after(time.min(REQUEST_TIMEOUT), to, answer);
                 }
@@ -348,12 +348,12 @@ impl Mesh {
                 continue;
             }
             self.nodes[to].exchanged.bytes_received += payload.len();
-            let screened = self.nodes[to].replica.screener().screen_gossip(topic, payload);
+            let validated = self.nodes[to].replica.validator().validate_gossip(topic, payload);
             self.sequence += 1;
             let token = MessageToken(self.sequence);
             self.held.insert((to, token.0), (topic, payload.to_vec(), index));
             let from = self.nodes[index].key;
-            self.send(to, Input::gossip(from, token, screened));
+            self.send(to, Input::gossip(from, token, validated));
         }
     }
 
@@ -363,18 +363,20 @@ impl Mesh {
             if request.as_ref().is_ok_and(Request::is_notice) {
                 // A script sees only the requests of a sync session.
                 let refusal = Response::Refused { code: RefusalCode::Unsupported, reason: String::new() };
-                return self
-                    .send(index, Input::Answered { peer, id, answer: Ok(ScreenedAnswer::Plain(refusal)) });
+                return self.send(
+                    index,
+                    Input::Response { peer, id, answer: Ok(ValidatedResponse::Plain(refusal)) },
+                );
             }
             *self.asked_rogues.entry(peer).or_default() += 1;
             let (delay, answer) = match rogue(request) {
                 Some(bytes) => {
-                    (self.rogue_latency, Ok(self.nodes[index].replica.screener().screen_answer(&bytes)))
+                    (self.rogue_latency, Ok(self.nodes[index].replica.validator().validate_response(&bytes)))
                 }
                 None => (REQUEST_TIMEOUT, Err("no answer in time".to_owned())),
             };
             self.sequence += 1;
-            let input = Input::Answered { peer, id, answer };
+            let input = Input::Response { peer, id, answer };
             self.flights.insert((self.now + delay, self.sequence), Flight { to: index, input });
             return;
         }
@@ -382,10 +384,10 @@ impl Mesh {
             Some(to) => {
                 self.nodes[to].exchanged.bytes_received += body.len();
                 let peer = self.nodes[index].key;
-                let screener = self.nodes[to].replica.screener();
-                self.send(to, Input::asked(&screener, peer, id, body));
+                let validator = self.nodes[to].replica.validator();
+                self.send(to, Input::request(&validator, peer, id, body));
             }
-            None => self.send(index, Input::Answered { peer, id, answer: Err("not connected".into()) }),
+            None => self.send(index, Input::Response { peer, id, answer: Err("not connected".into()) }),
         }
     }
 

@@ -105,7 +105,7 @@ pub fn requests() -> Vec<(&'static str, Request)> {
         ("offer", Request::Offer { space: SPACE, items: vec![offered] }),
         ("join", Request::Join(vec![1, 2].into())),
         ("confirm", Request::Confirm { space: SPACE, documents: vec![heads], items: Some(7) }),
-        ("look", Request::Look(Look { space: SPACE, items: vec![item_key()] })),
+        ("look", Request::Look(StatusRequest { space: SPACE, items: vec![item_key()] })),
     ]
 }
 
@@ -114,7 +114,7 @@ pub fn responses() -> Vec<(&'static str, Response)> {
     let tag = greeting_tag(SPACE, author(2).key(), author(1).key());
     let greeting = Greeting { tag, statements: [4; 8], items: 5 };
     let offered = OfferedItem { key: item_key(), seq: 2, hash: [7; 8] };
-    let answers = vec![None, Some(RangeAnswer::Parts(tiles())), Some(RangeAnswer::Items(vec![offered]))];
+    let answers = vec![None, Some(RangeResponse::Parts(tiles())), Some(RangeResponse::Items(vec![offered]))];
     let statements = vec![ByteVec::from(vec![1, 2])];
     vec![
         ("hello", Response::Hello(vec![greeting])),
@@ -141,7 +141,7 @@ pub fn responses() -> Vec<(&'static str, Response)> {
         ("confirmed", Response::Confirmed(vec![true, false])),
         (
             "looked",
-            Response::Looked(Standing {
+            Response::Looked(SyncStatus {
                 position: Position { store: StoreId([5; 16]), commit: 6 },
                 statements: [4; 8],
                 items: 5,
@@ -165,7 +165,7 @@ pub fn frames() -> Vec<(&'static str, Frame)> {
         ("delta", Frame::Delta { incarnation, delta }),
         ("announcement", Frame::Announcement { incarnation: None, announcement }),
         ("statement", Frame::Statement(vec![1, 2].into())),
-        ("beacon", Frame::Beacon(vec![1, 2].into())),
+        ("beacon", Frame::Heartbeat(vec![1, 2].into())),
     ]
 }
 
@@ -243,7 +243,7 @@ impl Draws {
     pub fn request(&mut self) -> Request {
         let space = SpaceId(self.array());
         match self.below(9) {
-            7 => Request::Look(Look { space, items: self.list(Self::key) }),
+            7 => Request::Look(StatusRequest { space, items: self.list(Self::key) }),
             0 => Request::Hello(self.list(Self::greeting)),
             1 => {
                 let tips = self.list(|draws| StatementId(draws.array()));
@@ -270,7 +270,7 @@ impl Draws {
 
     pub fn response(&mut self) -> Response {
         match self.below(10) {
-            8 => Response::Looked(Standing {
+            8 => Response::Looked(SyncStatus {
                 position: Position { store: StoreId(self.array()), commit: self.number() },
                 statements: self.array(),
                 items: self.number(),
@@ -288,8 +288,8 @@ impl Draws {
             2 => Response::Done,
             3 => Response::Ranges(self.list(|draws| match draws.below(3) {
                 0 => None,
-                1 => Some(RangeAnswer::Parts(draws.tiles())),
-                _ => Some(RangeAnswer::Items(draws.list(Self::offered))),
+                1 => Some(RangeResponse::Parts(draws.tiles())),
+                _ => Some(RangeResponse::Items(draws.list(Self::offered))),
             })),
             4 => Response::Deltas {
                 incarnations: self.list(Self::incarnation),
@@ -329,7 +329,7 @@ impl Draws {
                 Frame::Announcement { incarnation, announcement }
             }
             2 => Frame::Statement(self.some_bytes()),
-            _ => Frame::Beacon(self.some_bytes()),
+            _ => Frame::Heartbeat(self.some_bytes()),
         }
     }
 

@@ -15,7 +15,7 @@ use starling_crdt::charter::{
     Statement, StatementBody, Succession, Ticket, VerifiedStatement,
 };
 use starling_crdt::protocol::connect::PeerRecord;
-use starling_crdt::protocol::membership::{Beacon, Facts, Lost, VerifiedBeacon};
+use starling_crdt::protocol::membership::{Heartbeat, LossReport, NodeFacts, VerifiedHeartbeat};
 
 const TIME: WallTime = WallTime(1_700_000_000_000);
 
@@ -91,8 +91,8 @@ fn request(invite: StatementId) -> JoinRequest {
     JoinRequest::new(&ticket(invite), &who(3), label("node-3"))
 }
 
-fn heartbeat(space: SpaceId) -> VerifiedBeacon {
-    let facts = Facts {
+fn heartbeat(space: SpaceId) -> VerifiedHeartbeat {
+    let facts = NodeFacts {
         name: label("node-2"),
         version: label("0.1.0"),
         addresses: vec![Address::new("/ip4/10.0.0.2/tcp/4710").unwrap()],
@@ -102,18 +102,18 @@ fn heartbeat(space: SpaceId) -> VerifiedBeacon {
         change_count: 400,
         commit: 5_000,
     };
-    let heartbeat = Beacon {
+    let heartbeat = Heartbeat {
         space,
         author: who(2).key(),
         counter: 1_700_000_000_001,
         facts,
         period_ms: 5_000,
         leaving: false,
-        lost: vec![Lost { author: who(3).key(), counter: 9 }],
+        lost: vec![LossReport { author: who(3).key(), counter: 9 }],
         time: TIME,
         signature: Signature([0; 64]),
     };
-    VerifiedBeacon::sign(heartbeat, &who(2))
+    VerifiedHeartbeat::sign(heartbeat, &who(2))
 }
 
 fn found() -> BTreeMap<String, String> {
@@ -173,7 +173,7 @@ fn the_known_bytes_read_back() {
         charter.insert(statement).unwrap();
     }
     assert_eq!(hex(&charter.fingerprint()), vectors["fingerprint"]);
-    let heartbeat = VerifiedBeacon::from_bytes(&bytes("beacon cbor")).unwrap();
+    let heartbeat = VerifiedHeartbeat::from_bytes(&bytes("beacon cbor")).unwrap();
     assert_eq!(heartbeat.lost.len(), 1);
     let ticket = Ticket::parse(vectors["ticket text"]).unwrap();
     assert_eq!(ticket.genesis, genesis());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use starling_crdt::base::id::SpaceId;
 use starling_crdt::base::identity::Identity;
-use starling_crdt::base::limits::EXCHANGE_CHUNK_BYTES;
+use starling_crdt::base::limits::SYNC_CHUNK_BYTES;
 use starling_crdt::charter::{Prefix, Role};
 use starling_crdt::replica::{LocalRequest, Reply};
 use starling_crdt::store::tables::{SpaceIndex, walk_prefix};
@@ -34,7 +34,7 @@ fn grow(mesh: &mut Mesh, node: usize, space: SpaceId, messages: usize) {
     let start = charter(mesh, node).1;
     let prefix = Prefix::new("p".repeat(500)).unwrap();
     let mut number = 0_u64;
-    while charter(mesh, node).1 - start <= messages * EXCHANGE_CHUNK_BYTES {
+    while charter(mesh, node).1 - start <= messages * SYNC_CHUNK_BYTES {
         let invites = (0..256).map(|_| {
             number += 1;
             let mut seed = [node as u8; 32];
@@ -77,7 +77,7 @@ fn a_joining_node_gets_a_multi_message_charter_in_its_first_syncs() {
     mesh.connect_all();
     mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket), awaited: None }).unwrap();
     mesh.run(seconds(10));
-    assert!(charter(&mesh, 0).1 > 2 * EXCHANGE_CHUNK_BYTES);
+    assert!(charter(&mesh, 0).1 > 2 * SYNC_CHUNK_BYTES);
     assert!(converged(&mesh, &[0, 1]), "{:?} and {:?}", charter(&mesh, 0), charter(&mesh, 1));
     mesh.put(1, space, "written/here", "{}");
     mesh.run(seconds(5));

@@ -6,10 +6,10 @@ use starling_crdt::base::codec::{CodecError, decode, encode};
 use starling_crdt::base::seal::{EpochKey, seal, topic};
 use starling_crdt::history::delta::{Delta, VerifiedDelta};
 use starling_crdt::history::incarnation::{Incarnation, VerifiedIncarnation};
-use starling_crdt::protocol::budget::Offence;
 use starling_crdt::protocol::gossip::{
-    Frame, Refused, ScreenedAnswer, ScreenedDelta, ScreenedFrame, Screener,
+    Frame, MessageValidator, Refused, ValidatedDelta, ValidatedFrame, ValidatedResponse,
 };
+use starling_crdt::protocol::rate_limit::Offence;
 use starling_crdt::protocol::sync::{
     MessageError, RefusalCode, Request, Response, decode_message, encode_message,
 };
@@ -147,17 +147,17 @@ fn of_a_reason_only_the_beginning_is_read_and_nothing_that_moves_a_cursor() {
     assert!(reason.starts_with("[2Jno ") && reason.len() == 256, "{reason:?}");
 }
 
-fn screener() -> (Screener, EpochKey) {
-    let screener = Screener::default();
+fn validator() -> (MessageValidator, EpochKey) {
+    let validator = MessageValidator::default();
     let key = EpochKey::from_bytes([9; 32]);
-    screener.learn_space(SPACE, key.clone());
-    screener.learn_incarnation(incarnation());
-    (screener, key)
+    validator.learn_space(SPACE, key.clone());
+    validator.learn_incarnation(incarnation());
+    (validator, key)
 }
 
 #[test]
 fn random_and_mutated_bytes_never_panic_and_forge_nothing() {
-    let (screener, key) = screener();
+    let (validator, key) = validator();
     let topic = topic(SPACE, &key);
     let mut draws = Draws(2);
     let good: Vec<Vec<u8>> = frames().iter().map(|(_, frame)| encode(frame)).collect();
@@ -171,18 +171,18 @@ fn random_and_mutated_bytes_never_panic_and_forge_nothing() {
             let place = draws.below(good.len());
             draws.mutate(&good[place])
         };
-        let (_, frame) = screener.screen_gossip(topic, &seal(&key, &plain));
-        if let ScreenedFrame::Delta(ScreenedDelta::Verified(found, _)) = frame {
+        let (_, frame) = validator.validate_gossip(topic, &seal(&key, &plain));
+        if let ValidatedFrame::Delta(ValidatedDelta::Verified(found, _)) = frame {
             assert_eq!(found.delta(), honest.delta(), "only what was signed passes");
         }
-        screener.screen_gossip(topic, &plain);
+        validator.validate_gossip(topic, &plain);
         let place = draws.below(answers.len());
         let bent = draws.mutate(&answers[place]);
-        screener.screen_answer(&bent);
+        validator.validate_response(&bent);
         let place = draws.below(questions.len());
         let bent = draws.mutate(&questions[place]);
         decode_message::<Request>(&bent).ok();
-        screener.screen_answer(&draws.some_bytes());
+        validator.validate_response(&draws.some_bytes());
     }
 }
 
@@ -209,33 +209,34 @@ fn a_mutated_delta_or_incarnation_is_not_what_was_signed() {
 
 #[test]
 fn a_screener_distinguishes_unknown_from_invalid_incarnations() {
-    let (screener, key) = screener();
+    let (validator, key) = validator();
     let topic = topic(SPACE, &key);
     let honest = delta().delta().clone();
     let payload = |incarnation, delta| Frame::Delta { incarnation, delta }.seal(&key);
     // The incarnation is cached, unknown, or included in the frame.
-    let known = screener.screen_gossip(topic, &payload(None, honest.clone())).1;
-    assert!(matches!(known, ScreenedFrame::Delta(ScreenedDelta::Verified(_, None))));
+    let known = validator.validate_gossip(topic, &payload(None, honest.clone())).1;
+    assert!(matches!(known, ValidatedFrame::Delta(ValidatedDelta::Verified(_, None))));
     let certificate = incarnation().certificate().clone();
-    let fresh = Screener::default();
+    let fresh = MessageValidator::default();
     fresh.learn_space(SPACE, key.clone());
-    let unknown = fresh.screen_gossip(topic, &payload(None, honest.clone())).1;
-    assert!(matches!(unknown, ScreenedFrame::Delta(ScreenedDelta::Unverified(_))));
-    let brought = fresh.screen_gossip(topic, &payload(Some(certificate.clone()), honest.clone())).1;
-    assert!(matches!(brought, ScreenedFrame::Delta(ScreenedDelta::Verified(_, Some(_)))));
+    let unknown = fresh.validate_gossip(topic, &payload(None, honest.clone())).1;
+    assert!(matches!(unknown, ValidatedFrame::Delta(ValidatedDelta::Unverified(_))));
+    let brought = fresh.validate_gossip(topic, &payload(Some(certificate.clone()), honest.clone())).1;
+    assert!(matches!(brought, ValidatedFrame::Delta(ValidatedDelta::Verified(_, Some(_)))));
     assert!(fresh.incarnation(incarnation().actor()).is_none(), "what rides along is not believed yet");
     // Another author's incarnation, and a forged one.
     let other = VerifiedIncarnation::sign(&author(2), SPACE, [2; 16], vec![]).certificate().clone();
-    let foreign = fresh.screen_gossip(topic, &payload(Some(other), honest.clone())).1;
-    let ScreenedFrame::Delta(ScreenedDelta::Refused(refused)) = foreign else { panic!("{foreign:?}") };
+    let foreign = fresh.validate_gossip(topic, &payload(Some(other), honest.clone())).1;
+    let ValidatedFrame::Delta(ValidatedDelta::Refused(refused)) = foreign else { panic!("{foreign:?}") };
     assert_eq!((refused.code(), refused.offence()), ("foreign_actor", Some(Offence::ForeignActor)));
     let forged = Incarnation { nonce: [3; 16], ..certificate };
-    let forged = fresh.screen_gossip(topic, &payload(Some(forged), honest)).1;
-    assert!(matches!(forged, ScreenedFrame::Refused(Refused::Incarnation(_))), "{forged:?}");
+    let forged = fresh.validate_gossip(topic, &payload(Some(forged), honest)).1;
+    assert!(matches!(forged, ValidatedFrame::Refused(Refused::Incarnation(_))), "{forged:?}");
     // A malformed delta is rejected individually, without failing the response.
     let answer = Response::Deltas { incarnations: vec![], deltas: vec![vec![0xff].into()], more: true };
-    let ScreenedAnswer::Deltas { deltas, more, .. } = fresh.screen_answer(&encode_message(&answer)) else {
+    let ValidatedResponse::Deltas { deltas, more, .. } = fresh.validate_response(&encode_message(&answer))
+    else {
         panic!("not an answer to a fetch")
     };
-    assert!(more && matches!(deltas[..], [ScreenedDelta::Refused(_)]));
+    assert!(more && matches!(deltas[..], [ValidatedDelta::Refused(_)]));
 }

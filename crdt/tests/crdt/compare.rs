@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use starling_crdt::base::id::{Actor, AuthorKey, DocumentName, Position, SpaceId, StoreId};
 use starling_crdt::base::limits::COMPARISONS_MAX;
-use starling_crdt::protocol::sync::{ItemName, RefusalCode, Request, Response, Standing, encode_message};
+use starling_crdt::protocol::sync::{ItemName, RefusalCode, Request, Response, SyncStatus, encode_message};
 use starling_crdt::replica::{
-    Compared, Comparison, Input, LocalRequest, Refusal, Reply, RequestTicket, Unasked,
+    Comparison, ComparisonError, ComparisonOutcome, Input, LocalRequest, Refusal, Reply, RequestTicket,
 };
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::failing::How;
@@ -19,7 +19,7 @@ fn wish(space: SpaceId, document: Option<&str>, peer: AuthorKey) -> LocalRequest
     LocalRequest::Compare { space, document, peer, timeout: Duration::from_secs(2) }
 }
 
-fn compared(mesh: &mut Mesh, from: usize, request: LocalRequest, within: Duration) -> Compared {
+fn compared(mesh: &mut Mesh, from: usize, request: LocalRequest, within: Duration) -> ComparisonOutcome {
     match mesh.request_later(from, request, within) {
         Ok(Reply::Compared(compared)) => compared,
         other => panic!("{other:?}"),
@@ -29,7 +29,7 @@ fn compared(mesh: &mut Mesh, from: usize, request: LocalRequest, within: Duratio
 fn with(mesh: &mut Mesh, from: usize, space: SpaceId, document: Option<&str>, to: usize) -> Comparison {
     let peer = mesh.nodes[to].key;
     match compared(mesh, from, wish(space, document, peer), SOON) {
-        Compared::With(found) => *found,
+        ComparisonOutcome::With(found) => *found,
         other => panic!("{other:?}"),
     }
 }
@@ -40,9 +40,9 @@ fn differing_items(found: &Comparison) -> Vec<(String, u64, u64)> {
     found.differences.iter().map(|one| (name(&one.document), one.ours, one.theirs)).collect()
 }
 
-fn unasked(mesh: &mut Mesh, space: SpaceId, peer: AuthorKey) -> Unasked {
+fn unasked(mesh: &mut Mesh, space: SpaceId, peer: AuthorKey) -> ComparisonError {
     match compared(mesh, 0, wish(space, None, peer), Duration::from_secs(5)) {
-        Compared::Unasked(why) => why,
+        ComparisonOutcome::Unasked(why) => why,
         other => panic!("{other:?}"),
     }
 }
@@ -145,20 +145,20 @@ fn a_failed_comparison_reports_its_reason() {
     assert!(matches!(refused, Err(Refusal::ThisNode)), "{refused:?}");
     mesh.partition(&[0], &[1]);
     mesh.run(Duration::from_secs(1));
-    assert_eq!(unasked(&mut mesh, space, other), Unasked::NotConnected);
+    assert_eq!(unasked(&mut mesh, space, other), ComparisonError::NotConnected);
 
     let silent = AuthorKey([0xaa; 32]);
     mesh.rogue_up(0, silent, Box::new(|_| None));
-    assert_eq!(unasked(&mut mesh, space, silent), Unasked::TimedOut);
+    assert_eq!(unasked(&mut mesh, space, silent), ComparisonError::TimedOut);
 
     let older = AuthorKey([0xbb; 32]);
     let refusal = Response::Refused { code: RefusalCode::Unsupported, reason: "unknown kind".into() };
     mesh.rogue_up(0, older, Box::new(move |_| Some(encode_message(&refusal))));
-    assert_eq!(unasked(&mut mesh, space, older), Unasked::Refused("unknown kind".into()));
+    assert_eq!(unasked(&mut mesh, space, older), ComparisonError::Refused("unknown kind".into()));
 
     let confused = AuthorKey([0xcc; 32]);
     mesh.rogue_up(0, confused, Box::new(|_| Some(encode_message(&Response::Done))));
-    assert!(matches!(unasked(&mut mesh, space, confused), Unasked::Refused(_)));
+    assert!(matches!(unasked(&mut mesh, space, confused), ComparisonError::Refused(_)));
 }
 
 #[test]
@@ -178,7 +178,10 @@ fn a_peer_that_goes_away_in_the_middle_ends_the_comparison() {
         mesh.run(Duration::from_secs(1));
         mesh.nodes[0].replies.remove(&ticket)
     };
-    assert!(matches!(compared, Some(Ok(Reply::Compared(Compared::Unasked(Unasked::Lost))))), "{compared:?}");
+    assert!(
+        matches!(compared, Some(Ok(Reply::Compared(ComparisonOutcome::Unasked(ComparisonError::Lost))))),
+        "{compared:?}"
+    );
 }
 
 #[test]
@@ -190,22 +193,22 @@ fn names_that_do_not_match_their_items_are_ignored() {
     let answers = move |request| {
         let standing = |named| {
             let position = Position { store: StoreId([1; 16]), commit: 1 };
-            Response::Looked(Standing { position, statements: [0; 8], items: 1, named })
+            Response::Looked(SyncStatus { position, statements: [0; 8], items: 1, named })
         };
         let invented = ItemName { document: DocumentName::new("invented").unwrap(), actor: Actor([1; 16]) };
         Some(encode_message(&match request {
             Ok(Request::Look(look)) => standing(look.items.iter().map(|_| Some(invented.clone())).collect()),
             Ok(Request::Reconcile { .. }) => {
-                use starling_crdt::protocol::sync::{OfferedItem, RangeAnswer};
+                use starling_crdt::protocol::sync::{OfferedItem, RangeResponse};
                 let key = starling_crdt::history::ItemKey([9; 16]);
                 let item = OfferedItem { key, seq: 3, hash: [0; 8] };
-                Response::Ranges(vec![Some(RangeAnswer::Items(vec![item]))])
+                Response::Ranges(vec![Some(RangeResponse::Items(vec![item]))])
             }
             _ => Response::Hello(vec![]),
         }))
     };
     mesh.rogue_up(0, liar, Box::new(answers));
-    let Compared::With(found) = compared(&mut mesh, 0, wish(space, None, liar), SOON) else {
+    let ComparisonOutcome::With(found) = compared(&mut mesh, 0, wish(space, None, liar), SOON) else {
         panic!("it answers")
     };
     let mut differing_items = differing_items(&found);
@@ -228,9 +231,9 @@ fn comparisons_are_bounded_and_end_when_nobody_waits() {
     let last = mesh.nodes[0].replies.remove(&(1_000 + most));
     assert!(matches!(last, Some(Err(Refusal::TooMany { .. }))), "{last:?}");
     for id in 0..most {
-        mesh.give(0, Input::GivenUp { ticket: RequestTicket(1_000 + id), space: Some(space) });
+        mesh.give(0, Input::Cancelled { ticket: RequestTicket(1_000 + id), space: Some(space) });
     }
     mesh.run(Duration::from_secs(10));
     assert!((0..most).all(|id| !mesh.nodes[0].replies.contains_key(&(1_000 + id))), "nobody waits");
-    assert_eq!(unasked(&mut mesh, space, silent), Unasked::TimedOut);
+    assert_eq!(unasked(&mut mesh, space, silent), ComparisonError::TimedOut);
 }

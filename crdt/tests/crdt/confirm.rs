@@ -139,7 +139,7 @@ fn waits_are_bounded_and_end_when_nobody_waits_for_them() {
     let refused = mesh.nodes[0].replies.remove(last);
     assert!(matches!(refused, Some(Err(Refusal::TooMany { .. }))), "{refused:?}");
     for ticket in waiting {
-        mesh.give(0, Input::GivenUp { ticket: RequestTicket(*ticket), space: Some(space) });
+        mesh.give(0, Input::Cancelled { ticket: RequestTicket(*ticket), space: Some(space) });
     }
     let short = mesh.request_later(0, wait(space, None, Duration::from_secs(1)), Duration::from_secs(2));
     assert!(!waited(short).satisfied);

@@ -12,7 +12,7 @@ use std::num::NonZeroU64;
 use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType, SortedVec};
 use automerge::{ActorId, Automerge, Change, ExpandedChange, ObjType, ScalarValue};
 use starling_crdt::base::id::Actor;
-use starling_crdt::document::{CanonicalError, Commit, Document, Edit, Json, PoisonReason, canonical};
+use starling_crdt::document::{CanonicalError, Commit, Document, Edit, Json, RejectionReason, canonical};
 use starling_crdt::history::chunk::{ChangeChunk, ChunkError};
 use starling_testkit::hostile_changes::{Names, TAKEN, cases};
 
@@ -131,8 +131,8 @@ fn dependents_of_poison_are_excluded_and_the_rest_stays() {
     let bystander = bytes(bystander);
     let poison = document.apply(&[&poisoned, &above, &bystander, &bystander]);
     let reasons: Vec<_> = poison.iter().map(|poison| poison.reason).collect();
-    let stands_on = PoisonReason::Dependency(starling_crdt::base::id::ChangeHash(hash.0));
-    assert_eq!(reasons, [PoisonReason::Predecessor, stands_on]);
+    let stands_on = RejectionReason::Dependency(starling_crdt::base::id::ChangeHash(hash.0));
+    assert_eq!(reasons, [RejectionReason::Predecessor, stands_on]);
     assert_eq!(document.read(Some(&"/z".parse().expect("valid")), None), Ok(Json::Integer(1)));
 }
 
@@ -161,14 +161,14 @@ fn references_outside_the_causal_past_are_poison_in_every_order() {
         (
             "object",
             op(ObjectId::Id(map), Key::Map("k".into()), false, OpType::Put(1.into()), vec![]),
-            PoisonReason::UnknownObject,
+            RejectionReason::UnknownObject,
         ),
         (
             "element",
             op(list, element(insertion), true, OpType::Put(1.into()), vec![]),
-            PoisonReason::UnknownElement,
+            RejectionReason::UnknownElement,
         ),
-        ("predecessor", put("x", 6, vec![x]), PoisonReason::Predecessor),
+        ("predecessor", put("x", 6, vec![x]), RejectionReason::Predecessor),
     ] {
         // A low counter would break the rule for the order of predecessors too.
         let mut change = forge(&document, (0..100).map(|n| put(&format!("filler{n}"), 0, vec![])).collect());

@@ -229,7 +229,7 @@ fn many_joins_leave_few_tips_and_a_small_secret_with_every_removal() {
     };
     mesh.request(0, LocalRequest::Submit { space, statements: (0..300).map(join).collect() }).unwrap();
     mesh.run(3 * SETTLE);
-    assert!(mesh.charter(0, space).told_tips().len() < 50);
+    assert!(mesh.charter(0, space).advertised_tips().len() < 50);
     let trimmed = |mesh: &Mesh| -> Charter { charter_for_secret(&mesh.charter(0, space), admin.key()) };
     assert!(trimmed(&mesh).len() < 100);
     mesh.revoke(0, space, 1).unwrap();

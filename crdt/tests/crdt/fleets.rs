@@ -6,7 +6,7 @@ use starling_crdt::base::address::Address;
 use starling_crdt::base::id::SpaceId;
 use starling_crdt::protocol::membership::State;
 use starling_crdt::replica::{
-    Compared, Input, LocalRequest, MemberReport, Nodes, Reply, RequestTicket, Waited,
+    ComparisonOutcome, Input, LocalRequest, MemberReport, Nodes, Reply, RequestTicket, Waited,
 };
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::failing::How;
@@ -190,7 +190,7 @@ fn a_comparison_waits_for_a_connection_to_a_suspect() {
     mesh.connect(1, 2);
     let request = LocalRequest::Compare { space, document: None, peer, timeout: SECOND };
     let reply = mesh.request_later(1, request, SECOND);
-    assert!(matches!(reply, Ok(Reply::Compared(Compared::With(_)))), "{reply:?}");
+    assert!(matches!(reply, Ok(Reply::Compared(ComparisonOutcome::With(_)))), "{reply:?}");
 }
 
 #[test]

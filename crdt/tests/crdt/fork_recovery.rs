@@ -240,11 +240,11 @@ fn an_edit_that_cannot_return_stays_in_quarantine_when_a_pin_drops_its_branch() 
     );
     assert_eq!(scene.hidden(1), [1]);
     let node = &scene.mesh.nodes[1];
-    let found = node.reader.kept_out(scene.space, None, None).unwrap().unwrap();
+    let found = node.reader.quarantined(scene.space, None, None).unwrap().unwrap();
     let kept = found.changes.last().unwrap();
     assert_eq!((kept.code.as_deref(), kept.writer.author), (Some("not-reissued"), node.key));
     assert!(kept.reason.ends_with(r#"set /l/0/name to "milk""#), "{}", kept.reason);
-    assert_eq!(node.reader.kept_out(scene.space, None, Some(&found.document)).unwrap(), None);
+    assert_eq!(node.reader.quarantined(scene.space, None, Some(&found.document)).unwrap(), None);
 }
 
 #[test]

@@ -653,7 +653,7 @@ fn an_invalid_creation_is_stored_and_then_quarantined_without_a_read() {
 
 #[test]
 fn a_large_response_gets_each_deltas_own_verdict_on_any_number_of_threads() {
-    use starling_crdt::protocol::gossip::{ScreenedAnswer, ScreenedDelta};
+    use starling_crdt::protocol::gossip::{ValidatedDelta, ValidatedResponse};
 
     let (mesh, _, rogue) = scene(15);
     let is_signed = |number: usize| number % 7 != 3;
@@ -673,10 +673,10 @@ fn a_large_response_gets_each_deltas_own_verdict_on_any_number_of_threads() {
         let spread = |work: &(dyn Fn() + Sync)| {
             std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))))
         };
-        let answer = mesh.nodes[0].replica.screener().screen_answer_on(&body, &spread);
-        let ScreenedAnswer::Deltas { deltas, .. } = answer else { panic!() };
-        let verified = deltas.iter().map(|screened| match screened {
-            ScreenedDelta::Verified(delta, _) => Some(delta.delta().document.to_string()),
+        let answer = mesh.nodes[0].replica.validator().validate_response_on(&body, &spread);
+        let ValidatedResponse::Deltas { deltas, .. } = answer else { panic!() };
+        let verified = deltas.iter().map(|validated| match validated {
+            ValidatedDelta::Verified(delta, _) => Some(delta.delta().document.to_string()),
             _ => None,
         });
         assert_eq!(Vec::from_iter(verified), expected);
@@ -697,25 +697,27 @@ fn one_bad_delta_does_not_block_its_batch() {
         deltas.push(ByteVec::from(starling_crdt::base::codec::encode(&delta)));
     }
     deltas.insert(3, ByteVec::from(vec![0xff; 9]));
-    let screener = mesh.nodes[0].replica.screener();
+    let validator = mesh.nodes[0].replica.validator();
     let answer = starling_crdt::protocol::sync::Response::Deltas {
         incarnations: vec![rogue.incarnation.certificate().clone()],
         deltas,
         more: false,
     };
-    let screened = screener.screen_answer(&starling_crdt::protocol::sync::encode_message(&answer));
-    let starling_crdt::protocol::gossip::ScreenedAnswer::Deltas { deltas, .. } = screened else { panic!() };
+    let validated = validator.validate_response(&starling_crdt::protocol::sync::encode_message(&answer));
+    let starling_crdt::protocol::gossip::ValidatedResponse::Deltas { deltas, .. } = validated else {
+        panic!()
+    };
     let malformed = deltas.iter().filter(|delta| {
         matches!(
             delta,
-            starling_crdt::protocol::gossip::ScreenedDelta::Refused(
+            starling_crdt::protocol::gossip::ValidatedDelta::Refused(
                 starling_crdt::protocol::gossip::Refused::Delta(DeltaRefused::Codec(_))
             )
         )
     });
     assert_eq!(malformed.count(), 1);
     for (place, frame) in deltas.into_iter().enumerate() {
-        let frame = starling_crdt::protocol::gossip::ScreenedFrame::Delta(frame);
+        let frame = starling_crdt::protocol::gossip::ValidatedFrame::Delta(frame);
         let token = starling_crdt::replica::MessageToken(900_000 + place as u64);
         let input = starling_crdt::replica::Input::Gossip { from: node, token, space: Some(space), frame };
         mesh.give(0, input);

@@ -8,10 +8,10 @@ use starling_crdt::base::codec::encode;
 use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use starling_crdt::charter::Role;
 use starling_crdt::history::ItemKey;
-use starling_crdt::protocol::budget::{BYTES_SERVED, HISTORY_READ, REFUSALS, REQUESTS};
+use starling_crdt::protocol::rate_limit::{BYTES_SERVED, HISTORY_READ, REFUSALS, REQUESTS};
 use starling_crdt::protocol::sync::{
-    DocumentHeads, Greeting, Look, OfferedItem, RangeAnswer, RangeFingerprint, RefusalCode, Request,
-    Response, Tiles, Want, decode_message, encode_message, greeting_tag,
+    DocumentHeads, Greeting, OfferedItem, RangeFingerprint, RangeResponse, RefusalCode, Request, Response,
+    StatusRequest, Tiles, Want, decode_message, encode_message, greeting_tag,
 };
 
 use starling_crdt::replica::{Input, LocalRequest, Reply};
@@ -103,7 +103,7 @@ fn a_peer_that_always_promises_more_gets_bounded_requests() {
         }
         Request::Reconcile { ranges, .. } => {
             let item = |byte: u8| OfferedItem { key: ItemKey([byte; 16]), seq: 1 << 40, hash: [1; 8] };
-            let items = || Some(RangeAnswer::Items((0..16).map(item).collect()));
+            let items = || Some(RangeResponse::Items((0..16).map(item).collect()));
             Some(Response::Ranges(ranges.ranges().iter().map(|_| items()).collect()))
         }
         Request::Fetch { .. } => Some(Response::Deltas { incarnations: vec![], deltas: vec![], more: true }),
@@ -152,7 +152,7 @@ fn parts_that_do_not_tile_lead_nowhere() {
                 ];
                 let possible: Vec<Tiles> = lies.into_iter().flatten().collect();
                 turn += 1;
-                possible.into_iter().cycle().nth(turn % 4).map(RangeAnswer::Parts)
+                possible.into_iter().cycle().nth(turn % 4).map(RangeResponse::Parts)
             };
             Some(Response::Ranges(ranges.ranges().iter().map(parts).collect()))
         }
@@ -172,7 +172,7 @@ fn parts_that_always_differ_end_after_bounded_rounds() {
                 let high = range.end.map_or(u128::MAX, |end| u128::from_be_bytes(end.0));
                 let middle = ItemKey((low + (high - low) / 2).to_be_bytes());
                 let parts = Tiles::of(&[part(ItemKey::LOWEST, Some(middle)), part(middle, None)]);
-                parts.map(RangeAnswer::Parts)
+                parts.map(RangeResponse::Parts)
             };
             Some(Response::Ranges(ranges.ranges().iter().map(halves).collect()))
         }
@@ -213,8 +213,8 @@ fn requests_that_cannot_be_read_get_a_reason() {
     let (mut mesh, space, rogue) = scene(10);
     mesh.rogue_up(0, rogue.key(), Box::new(|_| None));
     let mut ask = |bytes: &[u8]| {
-        let request = mesh.nodes[0].replica.screener().screen_request(bytes);
-        let input = Input::Asked { peer: rogue.key(), id: 7, request };
+        let request = mesh.nodes[0].replica.validator().validate_request(bytes);
+        let input = Input::Request { peer: rogue.key(), id: 7, request };
         mesh.give(0, input).join("\n")
     };
     let answered = |effects: &str, code: RefusalCode| {
@@ -250,12 +250,12 @@ fn requests_that_cannot_be_read_get_a_reason() {
 fn a_request_flood_is_refused_and_only_its_excess_is_an_offence() {
     let (mut mesh, _, rogue) = scene(14);
     mesh.rogue_up(0, rogue.key(), Box::new(|_| None));
-    let screener = mesh.nodes[0].replica.screener();
+    let validator = mesh.nodes[0].replica.validator();
     let mut ask = |count: u64| {
         let before = mesh.nodes[0].effects.len();
         for id in 0..count {
-            let request = Ok(screener.screen(Request::Hello(vec![])));
-            mesh.send_now(0, Input::Asked { peer: rogue.key(), id, request });
+            let request = Ok(validator.validate(Request::Hello(vec![])));
+            mesh.send_now(0, Input::Request { peer: rogue.key(), id, request });
         }
         mesh.step(0);
         let effects = &mesh.nodes[0].effects[before..];
@@ -282,7 +282,7 @@ fn a_peer_over_budget_gets_no_ranges_until_its_retry_time() {
     let none = Tiles::default();
     // Each item costs 72 bytes, so this request exhausts the budget.
     let items = vec![ItemKey::LOWEST; usize::try_from(BYTES_SERVED.burst / 72).unwrap()];
-    mesh.ask_node(0, rogue.key(), 1, Request::Look(Look { space, items }));
+    mesh.ask_node(0, rogue.key(), 1, Request::Look(StatusRequest { space, items }));
     assert!(answered(&mut mesh, &none));
     assert!(!answered(&mut mesh, &all));
     assert!(!answered(&mut mesh, &none), "it was told to wait");
@@ -295,7 +295,7 @@ fn a_peer_over_budget_causes_no_reads_until_its_retry_time() {
     let (mut mesh, space, rogue) = scene(21);
     mesh.rogue_up(0, rogue.key(), Box::new(|_| None));
     let items = vec![ItemKey::LOWEST; usize::try_from(BYTES_SERVED.burst / 72).unwrap()];
-    mesh.ask_node(0, rogue.key(), 1, Request::Look(Look { space, items }));
+    mesh.ask_node(0, rogue.key(), 1, Request::Look(StatusRequest { space, items }));
     let wants: Vec<Want> = offers(&mesh, 0).iter().map(|held| Want { key: held.key, after: 0 }).collect();
     // A store fault then shows that the node read the deltas.
     let rows = mesh.nodes[0].store().rows(Table::Deltas, KeyRange::ALL, 1).unwrap();
@@ -426,7 +426,7 @@ fn foreign_and_malformed_deltas_in_an_answer_do_not_spoil_the_rest() {
                 }
                 Request::Reconcile { ranges, .. } => {
                     let offered = OfferedItem { key: item, seq: 1, hash: [0; 8] };
-                    let items = || Some(RangeAnswer::Items(vec![offered]));
+                    let items = || Some(RangeResponse::Items(vec![offered]));
                     Response::Ranges(ranges.ranges().iter().map(|_| items()).collect())
                 }
                 Request::Fetch { .. } => Response::Deltas {

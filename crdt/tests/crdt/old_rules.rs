@@ -9,7 +9,7 @@ use starling_crdt::admin::verify::verify;
 use starling_crdt::base::codec::{decode, encode};
 use starling_crdt::base::id::{DocumentName, SpaceId};
 use starling_crdt::base::limits::CHANGE_TIME_SECONDS_MAX;
-use starling_crdt::document::RULES;
+use starling_crdt::document::VALIDATION_VERSION;
 use starling_crdt::store::tables::{
     DeltaRecord, DocumentRecord, FrontierRecord, QuarantineRecord, space_record,
 };
@@ -71,7 +71,7 @@ fn a_change_stored_before_times_were_bounded_takes_nothing_with_it() {
         assert_eq!(mesh.document(0, space, "d").unwrap().0, r#"{"a":1,"b":2}"#);
         let rows = mesh.nodes[0].store().rows(Table::Quarantine, KeyRange::ALL, 10).unwrap();
         assert_eq!(rows.len(), 1);
-        let kept_out = mesh.nodes[0].reader.kept_out(space, None, None).unwrap().expect("it is shown");
+        let kept_out = mesh.nodes[0].reader.quarantined(space, None, None).unwrap().expect("it is shown");
         assert_eq!((kept_out.changes.len(), kept_out.changes[0].writer.time_seconds), (1, time));
         // A change stored under the old rules can still prove a fork.
         mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("d", &[&honest_rogue(&rogue)]));
@@ -89,7 +89,9 @@ fn changes_quarantined_under_other_rules_are_revalidated_at_startup() {
     let before = mesh.put(0, space, "d", r#"{"a": 1}"#).heads;
     let after = mesh.set(0, space, "d", "/b", "2").heads;
     let name = DocumentName::new("d").unwrap();
-    for (rules, shown, kept_out) in [(Some(RULES), r#"{"a":1}"#, 1), (None, r#"{"a":1,"b":2}"#, 0)] {
+    for (rules, shown, kept_out) in
+        [(Some(VALIDATION_VERSION), r#"{"a":1}"#, 1), (None, r#"{"a":1,"b":2}"#, 0)]
+    {
         let store = mesh.nodes[0].store();
         let index = space_record(store, space).unwrap().unwrap().index;
         let key = index.document(name.as_str());
@@ -123,7 +125,7 @@ fn a_change_quarantined_again_keeps_its_first_time() {
         (key, decode::<QuarantineRecord>(&row, "quarantine record").unwrap())
     };
     let (key, found) = row(&mesh);
-    assert!(found.since.is_some() && found.rules == Some(RULES), "{found:?}");
+    assert!(found.since.is_some() && found.rules == Some(VALIDATION_VERSION), "{found:?}");
     let mut rows = WriteBatch::default();
     rows.put(Table::Quarantine, key, encode(&QuarantineRecord { rules: None, ..found.clone() }));
     mesh.nodes[0].commit(&rows);

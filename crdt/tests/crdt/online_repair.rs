@@ -39,8 +39,8 @@ fn repair(mesh: &mut Mesh, space: SpaceId, meanwhile: &dyn Fn(&mut Mesh, usize))
                 let mut mesh = mesh.borrow_mut();
                 *asked.borrow_mut() += 1;
                 meanwhile(&mut mesh, *asked.borrow());
-                match mesh.request(1, LocalRequest::Mend { damage, kept }) {
-                    Ok(Reply::Mended(repaired)) => Ok(*repaired),
+                match mesh.request(1, LocalRequest::Repair { damage, kept }) {
+                    Ok(Reply::Repaired(repaired)) => Ok(*repaired),
                     Err(Refusal::Store(error)) => Err(error),
                     other => panic!("{other:?}"),
                 }
@@ -242,8 +242,8 @@ fn a_sound_store_is_left_alone() {
     for number in 0..7 {
         let document = DocumentName::new(format!("d/{number}")).unwrap();
         let damage = Damage::Document(space, document);
-        let reply = mesh.request(1, LocalRequest::Mend { damage, kept: Default::default() });
-        assert!(matches!(reply, Ok(Reply::Mended(repaired)) if *repaired == Default::default()));
+        let reply = mesh.request(1, LocalRequest::Repair { damage, kept: Default::default() });
+        assert!(matches!(reply, Ok(Reply::Repaired(repaired)) if *repaired == Default::default()));
     }
     assert_eq!(rows(mesh.nodes[1].store(), Table::Meta), before, "a commit of nothing");
 }
@@ -255,8 +255,8 @@ fn rows_that_are_kept_nowhere_stay_and_a_disk_that_takes_nothing_loses_nothing()
     plant(&mut mesh, 1, Table::Deltas, key.clone(), Some(vec![7]));
     let (name, _) = starling_crdt::store::tables::named_key(&key).unwrap();
     let damage = Damage::Document(space, DocumentName::new(name).unwrap());
-    let ask = |mesh: &mut Mesh, kept| mesh.request(1, LocalRequest::Mend { damage: damage.clone(), kept });
-    let Ok(Reply::Mended(repaired)) = ask(&mut mesh, Default::default()) else { panic!("no reply") };
+    let ask = |mesh: &mut Mesh, kept| mesh.request(1, LocalRequest::Repair { damage: damage.clone(), kept });
+    let Ok(Reply::Repaired(repaired)) = ask(&mut mesh, Default::default()) else { panic!("no reply") };
     let [row] = repaired.keep.as_slice() else { panic!("{repaired:?}") };
     assert_eq!((row.key.as_slice(), row.value.as_slice()), (key.as_slice(), [7].as_slice()));
     assert!(repaired.findings.is_empty());
@@ -269,9 +269,11 @@ fn rows_that_are_kept_nowhere_stay_and_a_disk_that_takes_nothing_loses_nothing()
     mesh.nodes[1].store_now(How::Works);
     // The row has changed since it was set aside, so it must be set aside again.
     plant(&mut mesh, 1, Table::Deltas, key.clone(), Some(vec![8]));
-    assert!(matches!(ask(&mut mesh, kept.clone()), Ok(Reply::Mended(repaired)) if repaired.keep.len() == 1));
+    assert!(
+        matches!(ask(&mut mesh, kept.clone()), Ok(Reply::Repaired(repaired)) if repaired.keep.len() == 1)
+    );
     plant(&mut mesh, 1, Table::Deltas, key.clone(), Some(value));
-    assert!(matches!(ask(&mut mesh, kept), Ok(Reply::Mended(repaired)) if *repaired == Default::default()));
+    assert!(matches!(ask(&mut mesh, kept), Ok(Reply::Repaired(repaired)) if *repaired == Default::default()));
     assert_healed(&mut mesh, space, "a full disk");
 }
 

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use starling_crdt::base::id::SpaceId;
-use starling_crdt::base::limits::PROOF_BYTES_WITHOUT_ROOM_MAX;
+use starling_crdt::base::limits::PROOF_BYTES_OVER_QUOTA_MAX;
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::protocol::sync::{Look, Request, Response, encode_message};
+use starling_crdt::protocol::sync::{Request, Response, StatusRequest, encode_message};
 use starling_crdt::replica::{Condition, Input, LocalRequest, Refusal, Reply, RequestTicket, Write};
 use starling_crdt::store::{KeyRange, Table};
 use starling_testkit::mesh::failing::How;
@@ -142,7 +142,7 @@ fn proofs_of_forks_do_not_fill_the_disk_of_a_full_node() {
     assert_eq!((documents(&mesh, 1, space), proofs(&mesh, 1)), (usize::from(FORKS), (0, 0)));
     fork(&mut mesh, "b");
     let (count, stored) = proofs(&mesh, 1);
-    assert_eq!(count as u64, PROOF_BYTES_WITHOUT_ROOM_MAX / (stored / count as u64));
+    assert_eq!(count as u64, PROOF_BYTES_OVER_QUOTA_MAX / (stored / count as u64));
     assert!(mesh.nodes[1].effects.iter().any(|effect| effect.contains("proofs_full")));
     // Stored proofs still count after a restart.
     mesh.restart_with_quota(1, Some(1));
@@ -420,10 +420,10 @@ fn a_node_with_a_full_disk_still_answers_peers() {
         // One of these is answered immediately, and the rest in later steps.
         for id in [10, 20] {
             let fetch = Request::Fetch { space, wants: vec![], bytes_max: None };
-            let request = Ok(mesh.nodes[1].replica.screener().screen(fetch));
-            mesh.send_now(1, Input::Asked { peer: asker, id: id + round, request });
+            let request = Ok(mesh.nodes[1].replica.validator().validate(fetch));
+            mesh.send_now(1, Input::Request { peer: asker, id: id + round, request });
         }
-        let effects = mesh.ask_node(1, asker, round, Request::Look(Look { space, items: vec![] }));
+        let effects = mesh.ask_node(1, asker, round, Request::Look(StatusRequest { space, items: vec![] }));
         let refused = mesh.nodes[1].replies.remove(&ticket.0);
         assert!(matches!(refused, Some(Err(Refusal::Store(_)))), "{refused:?}");
         let busy = format!("{:?}", encode_message(&Response::Busy { retry_after_ms: 5_000 }));

@@ -108,7 +108,7 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
                 rules: Some(1),
             }),
         ),
-        ("quarantine, resting", encode(&QuarantineRecord::of_what_rests(None))),
+        ("quarantine, resting", encode(&QuarantineRecord::of_descendant(None))),
         ("fork", encode(&ForkRecord { first: vec![1], second: vec![2], since: Some(WallTime(1_000)) })),
         (
             "request",

@@ -4,7 +4,7 @@ use starling_testkit::mesh;
 use std::time::Duration;
 
 use starling_crdt::base::id::SpaceId;
-use starling_crdt::base::limits::EXCHANGE_CHUNK_BYTES;
+use starling_crdt::base::limits::SYNC_CHUNK_BYTES;
 use starling_crdt::base::seal::EpochKey;
 use starling_crdt::replica::{LocalRequest, Reply};
 use starling_testkit::mesh::rogue::{Rogue, put};
@@ -88,7 +88,7 @@ fn runs_that_fill_an_answer_and_wait_for_another_one_do_not_hide_it() {
         })
         .collect();
     payloads.push((late.topic(), late.payload("a/doc", &[&awaited])));
-    assert!(payloads.iter().map(|(_, payload)| payload.len()).sum::<usize>() > EXCHANGE_CHUNK_BYTES * 3 / 2);
+    assert!(payloads.iter().map(|(_, payload)| payload.len()).sum::<usize>() > SYNC_CHUNK_BYTES * 3 / 2);
     let from = mesh.nodes[3].key;
     mesh.gossip_batch(0, from, &payloads);
     mesh.put(0, space, "z/other", "{}");

@@ -19,7 +19,7 @@ fn a_new_address_is_durable_at_once_unless_addresses_flap() {
         let address = Address::new(format!("/ip4/192.0.2.1/tcp/{port}")).unwrap();
         mesh.give(
             0,
-            Input::Discovered { peer, addresses: vec![address.clone()], source: AddressSource::Beacon },
+            Input::Discovered { peer, addresses: vec![address.clone()], source: AddressSource::Heartbeat },
         );
         let row = mesh.nodes[0].store().value(Table::Peers, &peer.0).unwrap().unwrap();
         record::<PeerRecord>(&row, "peer").unwrap().addresses.contains(&address)

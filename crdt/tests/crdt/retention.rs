@@ -442,7 +442,7 @@ fn a_damaged_base_is_fetched_again_after_a_repair() {
     mesh.nodes[1].damage(table, key.to_vec());
 
     let mut repairs = starling_crdt::store::WriteBatch::default();
-    let mut mend = |wrong: &mut starling_crdt::admin::verify::Wrong| {
+    let mut mend = |wrong: &mut starling_crdt::admin::verify::Fault| {
         repairs.absorb(&wrong.mend.batch);
         Ok(())
     };

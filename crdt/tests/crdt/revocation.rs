@@ -10,7 +10,7 @@ use starling_crdt::charter::{
     Drafts, Grant, Invite, Prefix, Revoke, Role, StatementBody, Succession, Ticket, VerifiedStatement,
 };
 use starling_crdt::document::Edit;
-use starling_crdt::protocol::gossip::ScreenedFrame;
+use starling_crdt::protocol::gossip::ValidatedFrame;
 use starling_crdt::protocol::sync::Request;
 use starling_crdt::replica::{LocalRequest, Refusal};
 use starling_crdt::store::tables::SpaceIndex;
@@ -51,8 +51,8 @@ fn readers(mesh: &mut Mesh, index: usize, space: SpaceId) -> Vec<usize> {
     mesh.published.clear();
     mesh.set(index, space, "secret", "/at", &mesh.now.to_string());
     let (topic, payload) = mesh.published.last().unwrap();
-    let opened = |other: &usize| mesh.nodes[*other].replica.screener().screen_gossip(*topic, payload).1;
-    (0..mesh.nodes.len()).filter(|other| matches!(opened(other), ScreenedFrame::Delta(_))).collect()
+    let opened = |other: &usize| mesh.nodes[*other].replica.validator().validate_gossip(*topic, payload).1;
+    (0..mesh.nodes.len()).filter(|other| matches!(opened(other), ValidatedFrame::Delta(_))).collect()
 }
 
 /// Node 2 writes before and after its revocation, which has reached neither it nor node 1.

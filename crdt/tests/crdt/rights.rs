@@ -266,7 +266,7 @@ fn a_damaged_document_record_is_reported_and_rewritten_by_the_next_change() {
         mesh.nodes[1].damage(Table::Documents, SpaceIndex(0).document("broken"));
         if restart {
             mesh.restart(1);
-            let reported = format!("{:?}", mesh.nodes[1].replica.standing_outputs());
+            let reported = format!("{:?}", mesh.nodes[1].replica.startup_outputs());
             assert!(reported.contains("StoreFault") && reported.contains("broken"), "{reported}");
             mesh.connect_all();
             mesh.run(seconds(2));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use starling_crdt::base::id::{SpaceId, StoreId};
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::replica::{Condition, LocalRequest, Note, Output, Write};
+use starling_crdt::replica::{Condition, LocalRequest, LogEvent, Output, Write};
 use starling_crdt::store::{KeyRange, Row, StoreError, StoreRead, Table, WriteBatch};
 use starling_crdt::view::Reader;
 use starling_testkit::mesh::Mesh;
@@ -160,8 +160,8 @@ fn what_an_earlier_release_wrote_is_listed_and_its_deletions_are_skipped_after_a
     assert_eq!(listed(&mesh, space).0, expected);
     mesh.nodes[0].store_now(How::Full);
     mesh.restart(0);
-    let is_fault = |effect: &Output| matches!(effect, Output::Note(Note::StoreFault { .. }));
-    assert!(mesh.nodes[0].replica.standing_outputs().iter().any(is_fault), "a failed rebuild is reported");
+    let is_fault = |effect: &Output| matches!(effect, Output::LogEvent(LogEvent::StoreFault { .. }));
+    assert!(mesh.nodes[0].replica.startup_outputs().iter().any(is_fault), "a failed rebuild is reported");
     assert_eq!(listed(&mesh, space).0, expected);
     mesh.nodes[0].store_now(How::Works);
     mesh.restart(0);

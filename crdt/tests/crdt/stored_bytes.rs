@@ -3,7 +3,7 @@
 use starling_crdt::admin::verify::verify;
 use starling_crdt::base::codec::encode;
 use starling_crdt::base::id::{ChangeHash, SpaceId};
-use starling_crdt::base::limits::{ORPHAN_BYTES_PER_PEER_MAX, PROOF_BYTES_WITHOUT_ROOM_MAX};
+use starling_crdt::base::limits::{ORPHAN_BYTES_PER_PEER_MAX, PROOF_BYTES_OVER_QUOTA_MAX};
 use starling_crdt::replica::{LocalRequest, Reply};
 use starling_crdt::store::tables::{DeltaRecord, DocumentRecord, record};
 use starling_crdt::store::{KeyRange, Row, Table, WriteBatch};
@@ -162,6 +162,6 @@ fn proofs_of_forks_get_no_more_than_the_changes_leave() {
         }
     }
     let proofs: u64 = rows(&mesh, Table::Forks).iter().map(|(_, proof)| proof.len() as u64).sum();
-    assert!((QUOTA..=PROOF_BYTES_WITHOUT_ROOM_MAX).contains(&proofs), "{proofs}");
+    assert!((QUOTA..=PROOF_BYTES_OVER_QUOTA_MAX).contains(&proofs), "{proofs}");
     assert!(counted_and_stored(&mut mesh, space).0 < QUOTA, "the space is full");
 }

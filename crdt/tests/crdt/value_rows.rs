@@ -179,7 +179,7 @@ fn verify_finds_a_wrong_value_with_or_without_a_right_checksum() {
         assert!(matches!(&findings[..], [only] if only.code == "cache"), "{findings:?}");
 
         let damage = starling_crdt::admin::verify::Damage::Document(space, "doc".parse().unwrap());
-        mesh.request(0, LocalRequest::Mend { damage, kept: Default::default() }).unwrap();
+        mesh.request(0, LocalRequest::Repair { damage, kept: Default::default() }).unwrap();
         wait(&mut mesh, 6);
         assert_eq!(text(&mesh, 0, space).unwrap(), FIRST);
     }

@@ -381,11 +381,11 @@ fn blocks_and_addresses_outlive_a_restart() {
     assert!(peers(&mut mesh, 0).contains(&(two, true)));
     let blocked =
         |effects: &[Output]| effects.iter().any(|e| matches!(e, Output::Block(peer) if *peer == two));
-    assert!(blocked(&mesh.nodes[0].replica.standing_outputs()));
+    assert!(blocked(&mesh.nodes[0].replica.startup_outputs()));
     assert!(mesh.nodes[0].store().value(Table::Peers, &one.0).unwrap().is_some());
     mesh.request(0, LocalRequest::Unblock { peer: two }).unwrap();
     mesh.restart(0);
-    assert!(!blocked(&mesh.nodes[0].replica.standing_outputs()));
+    assert!(!blocked(&mesh.nodes[0].replica.startup_outputs()));
     let own = mesh.nodes[0].key;
     let reply = mesh.request(0, LocalRequest::Block { peer: own, duration: None });
     assert!(matches!(reply, Err(Refusal::ThisNode)), "{reply:?}");
@@ -751,7 +751,7 @@ fn a_step_over_the_cache_limit_evicts_documents_midway() {
     mesh.batch(0, writes(0)).into_iter().for_each(|reply| assert!(written(reply).changed));
     assert_eq!(deltas(&mesh), DOCUMENTS, "all of a document's changes are signed together");
     // A cache limit smaller than a few documents.
-    mesh.nodes[0].replica.bound_documents(2_000);
+    mesh.nodes[0].replica.set_memory_budget(2_000);
     mesh.batch(0, writes(1_000)).into_iter().for_each(|reply| assert!(written(reply).changed));
     assert_eq!(deltas(&mesh), DOCUMENTS + 3 * DOCUMENTS);
     mesh.run(seconds(30));
@@ -776,7 +776,7 @@ fn a_transaction_that_exceeds_the_cache_is_stored_whole_and_its_views_are_charge
     };
     mesh.put(0, space, "d0", &flags(0));
     assert!(mesh.nodes[0].replica.memory().views > 100_000);
-    mesh.nodes[0].replica.bound_documents(100_000);
+    mesh.nodes[0].replica.set_memory_budget(100_000);
     for round in 1..=2 {
         let put = |number| Write {
             space,

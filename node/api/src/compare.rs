@@ -71,7 +71,6 @@ pub enum Outcome {
 }
 
 /// The reason why a comparison failed.
-#[doc(alias = "ComparisonFailure")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -87,7 +86,6 @@ pub enum UnaskedCode {
 }
 
 /// A comparison report: the differences and the positions that were compared.
-#[doc(alias = "ComparisonReport")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Told {

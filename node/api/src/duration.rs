@@ -27,9 +27,8 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
 }
 
 /// Formats a duration for display, with at most two units.
-#[doc(alias = "format")]
 #[must_use]
-pub fn told(time: Duration) -> String {
+pub fn format(time: Duration) -> String {
     let seconds = time.as_secs();
     match seconds {
         0 => format!("{} ms", time.as_millis()),
@@ -56,9 +55,9 @@ mod tests {
 
     #[test]
     fn spans_read_in_two_units() {
-        assert_eq!(told(Duration::from_millis(7)), "7 ms");
-        assert_eq!(told(Duration::from_millis(61_500)), "1 min 1 s");
-        assert_eq!(told(Duration::from_secs(90_000)), "1 d 1 h");
+        assert_eq!(format(Duration::from_millis(7)), "7 ms");
+        assert_eq!(format(Duration::from_millis(61_500)), "1 min 1 s");
+        assert_eq!(format(Duration::from_secs(90_000)), "1 d 1 h");
     }
 
     #[test]

@@ -20,7 +20,6 @@ pub struct Finding {
     /// A description of the fault.
     pub what: String,
     /// True if `verify --repair` can repair it.
-    #[doc(alias = "repairable")]
     pub mendable: bool,
 }
 

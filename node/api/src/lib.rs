@@ -36,7 +36,6 @@ pub mod command;
 pub mod compare;
 pub mod document;
 pub mod duration;
-#[doc(alias = "quarantine")]
 pub mod evidence;
 pub mod exit;
 pub mod feed;
@@ -47,11 +46,9 @@ pub mod fleet;
 pub mod heads;
 #[doc(hidden)]
 pub mod internal;
-#[doc(alias = "maintenance")]
 pub mod keep;
 pub mod listing;
 pub mod member;
-#[doc(alias = "history")]
 pub mod past;
 pub mod peer;
 #[doc(hidden)]

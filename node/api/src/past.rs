@@ -64,7 +64,6 @@ pub struct SignedBy {
 }
 
 /// One operation of a change. List indexes refer to the current document.
-#[doc(alias = "ChangeOperation")]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Deed {
@@ -79,7 +78,6 @@ pub struct Deed {
 }
 
 /// The kind of an operation, with its arguments.
-#[doc(alias = "ChangeOperationKind")]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "op", rename_all = "kebab-case")]

@@ -68,7 +68,6 @@ pub struct Peer {
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub score: Option<u64>,
     /// Number of protocol violations since the node began tracking this peer.
-    #[doc(alias = "protocol_violations")]
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub offences: Option<u64>,
     /// Present while the peer is blocked.

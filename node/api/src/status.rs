@@ -28,7 +28,6 @@ pub struct StoreStatus {
     /// Bytes on disk.
     pub bytes: u64,
     /// Free bytes available to this user on its file system; absent if unknown.
-    #[doc(alias = "free_bytes")]
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub room: Option<u64>,
     /// Bytes by which it grew since the node started; absent for a stopped node.

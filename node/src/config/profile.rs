@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::Deserialize;
 
 use super::UnknownWord;
-use crate::network::Patience;
+use crate::network::Timeouts;
 
 /// Default listen addresses for peer connections.
 pub const LISTEN_DEFAULT: [&str; 4] = [
@@ -72,11 +72,11 @@ impl Profile {
     }
 
     /// The ping interval and connection timeout.
-    pub(crate) fn timeouts(self) -> Patience {
+    pub(crate) fn timeouts(self) -> Timeouts {
         match self {
-            Self::Lan | Self::Local => Patience::SHORT,
-            Self::Wan | Self::Leaf => Patience::LONG,
-            Self::Metered => Patience::METERED,
+            Self::Lan | Self::Local => Timeouts::SHORT,
+            Self::Wan | Self::Leaf => Timeouts::LONG,
+            Self::Metered => Timeouts::METERED,
         }
     }
 }
@@ -110,7 +110,7 @@ mod tests {
         let seconds = |time: std::time::Duration| format!("{} s", time.as_secs_f64());
         // A metered node leaves the pings to its hubs.
         let timeouts = |profile: Profile| match profile {
-            Profile::Metered => Patience::TOWARDS_METERED,
+            Profile::Metered => Timeouts::TOWARDS_METERED,
             _ => profile.timeouts(),
         };
         let table = [

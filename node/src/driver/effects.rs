@@ -9,7 +9,7 @@ use starling_crdt::base::address::Address;
 use starling_crdt::base::id::{AuthorKey, DocumentName, SpaceId};
 use starling_crdt::protocol::connect::DialTarget;
 use starling_crdt::protocol::gossip::router::Priority;
-use starling_crdt::replica::{Input, Load, MessageToken, Note, Output, Reply, Verdict};
+use starling_crdt::replica::{Input, Load, LogEvent, MessageToken, Output, Reply, Verdict};
 
 use super::Inbox;
 use super::handle::NodeHandle;
@@ -54,7 +54,7 @@ impl Outlet {
             let now = Instant::now();
             self.shared.state().last_change_at.extend(changes.iter().map(|change| (change.space, now)));
         }
-        if must_reread || replies.iter().any(|(_, reply)| matches!(reply, Ok(Reply::Mended(_)))) {
+        if must_reread || replies.iter().any(|(_, reply)| matches!(reply, Ok(Reply::Repaired(_)))) {
             self.handle.values().clear();
         }
         self.inbox.reply(replies);
@@ -81,15 +81,15 @@ impl Outlet {
                 log_refusal(self.network.publish(routing, topic, payload, except));
             }
             Output::Verdict { token, verdict } => self.send_verdict(token, verdict),
-            Output::Ask { peer, id, body } => {
-                self.metrics().exchange_bytes(Traffic::Out, body.len() as u64);
+            Output::SendRequest { peer, id, body } => {
+                self.metrics().sync_bytes(Traffic::Out, body.len() as u64);
                 if let Err(error) = self.network.send(Command::Request { peer, id, body }) {
                     let answer = Err(error.to_string());
-                    self.inbox.push_unchecked(Input::Answered { peer, id, answer });
+                    self.inbox.push_unchecked(Input::Response { peer, id, answer });
                 }
             }
-            Output::Answer { peer, id, body } => {
-                self.metrics().exchange_bytes(Traffic::Out, body.len() as u64);
+            Output::SendResponse { peer, id, body } => {
+                self.metrics().sync_bytes(Traffic::Out, body.len() as u64);
                 self.send(Command::Respond { peer, id, body });
             }
             Output::Dial { target, peer, addresses } => self.dial(target, peer, &addresses),
@@ -152,7 +152,7 @@ impl Outlet {
                 self.network.reroute(peer).ok();
             }
             // A doubt is a transition between alive and suspect. Only the other transitions are deduplicated.
-            Output::MemberChanged { ref change, .. } if !change.is_doubt() => {
+            Output::MemberChanged { ref change, .. } if !change.is_suspicion() => {
                 if self.shared.state().logged_states.insert(change.author, change.to) != Some(change.to) {
                     report(self.metrics(), &output);
                 }
@@ -160,7 +160,7 @@ impl Outlet {
             Output::Offence { .. }
             | Output::MemberChanged { .. }
             | Output::Count { .. }
-            | Output::Note(_) => {
+            | Output::LogEvent(_) => {
                 report(self.metrics(), &output);
             }
         }
@@ -237,5 +237,8 @@ fn log_refusal(queued: Result<(), network::SendError>) {
 /// A failed commit may still have become durable. That may show only when the replica reloads the store, at which point
 /// it resubscribes to all topics. Leaving a space also changes the store in this way.
 fn may_hide_changes(output: &Output) -> bool {
-    matches!(output, Output::Note(Note::StoreFault { .. }) | Output::Subscribe(_) | Output::Unsubscribe(_))
+    matches!(
+        output,
+        Output::LogEvent(LogEvent::StoreFault { .. }) | Output::Subscribe(_) | Output::Unsubscribe(_)
+    )
 }

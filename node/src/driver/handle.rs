@@ -21,9 +21,8 @@ use crate::process::clock::Clock;
 const CHANGES_BUFFERED: usize = 128;
 
 /// Error from a request to the replica.
-#[doc(alias = "RequestError")]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum AskError {
+pub enum RequestError {
     /// The replica rejected the request.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -46,8 +45,8 @@ struct NotifyOnDrop<'a> {
 }
 
 impl NotifyOnDrop<'_> {
-    async fn wait_for(self, replied: Replied) -> Result<Reply, AskError> {
-        replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)
+    async fn wait_for(self, replied: Replied) -> Result<Reply, RequestError> {
+        replied.await.map_err(|_| RequestError::Stopped)?.map_err(RequestError::Refused)
     }
 }
 
@@ -118,8 +117,8 @@ impl NodeHandle {
     /// future does not undo a write, but cancels any wait for other nodes.
     ///
     /// # Errors
-    /// [`AskError`].
-    pub async fn request(&self, request: LocalRequest) -> Result<Reply, AskError> {
+    /// [`RequestError`].
+    pub async fn request(&self, request: LocalRequest) -> Result<Reply, RequestError> {
         let space = request.space();
         let (reply, replied) = oneshot::channel();
         let ticket = self.inbox.push_request(request, reply)?;
@@ -130,7 +129,7 @@ impl NodeHandle {
     pub(crate) fn submit_write(
         &self,
         request: WriteRequest,
-    ) -> Result<(Replied, Option<impl Future<Output = Result<Reply, AskError>>>), AskError> {
+    ) -> Result<(Replied, Option<impl Future<Output = Result<Reply, RequestError>>>), RequestError> {
         let (reply, replied) = oneshot::channel();
         let (confirmation, confirmed) = request.confirm.map(|_| oneshot::channel()).unzip();
         let request = LocalRequest::from(request);
@@ -142,8 +141,8 @@ impl NodeHandle {
     /// Queues a request and returns a receiver for the reply. The receiver fails if the node stops first.
     ///
     /// # Errors
-    /// [`AskError::Busy`] or [`AskError::Stopped`]. The request was not queued.
-    pub fn submit(&self, request: LocalRequest) -> Result<Replied, AskError> {
+    /// [`RequestError::Busy`] or [`RequestError::Stopped`]. The request was not queued.
+    pub fn submit(&self, request: LocalRequest) -> Result<Replied, RequestError> {
         let (reply, replied) = oneshot::channel();
         self.inbox.push_request(request, reply)?;
         Ok(replied)

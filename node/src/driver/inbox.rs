@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 
 use super::lanes::{Lanes, weight};
 use super::precedence::{Precedence, Throttle};
-use crate::driver::handle::AskError;
+use crate::driver::handle::RequestError;
 
 type ReplySender = oneshot::Sender<Result<Reply, Refusal>>;
 
@@ -143,14 +143,14 @@ impl Inbox {
         &self,
         request: LocalRequest,
         caller: impl Into<Caller>,
-    ) -> Result<RequestTicket, AskError> {
+    ) -> Result<RequestTicket, RequestError> {
         let mut state = self.state();
         if state.closed {
-            return Err(AskError::Stopped);
+            return Err(RequestError::Stopped);
         }
         let bytes = request.weight();
         if !state.local.has_capacity(request.space(), bytes) {
-            return Err(AskError::Busy);
+            return Err(RequestError::Busy);
         }
         let ticket = state.push(request, bytes, caller, Instant::now());
         self.wake(state);
@@ -165,7 +165,7 @@ impl Inbox {
         state.replies.extend(confirmation.map(|_| (ticket, reply.into())));
         // If the queue is full, the request runs until it times out.
         if !state.closed && state.local.has_capacity(space, 0) {
-            state.local.push(space, Input::GivenUp { ticket, space }, 0, Instant::now());
+            state.local.push(space, Input::Cancelled { ticket, space }, 0, Instant::now());
             self.wake(state);
         }
     }
@@ -307,7 +307,7 @@ impl Inbox {
 mod tests {
     use starling_crdt::base::id::AuthorKey;
     use starling_crdt::document::Edit;
-    use starling_crdt::protocol::gossip::{Refused, ScreenedFrame};
+    use starling_crdt::protocol::gossip::{Refused, ValidatedFrame};
     use starling_crdt::replica::{Condition, MessageToken, Write};
 
     use super::*;
@@ -333,7 +333,7 @@ mod tests {
 
     fn gossip(state: &mut State, space: SpaceId, now: Instant) {
         let from = AuthorKey([1; 32]);
-        let frame = ScreenedFrame::Refused(Refused::ForeignSpace);
+        let frame = ValidatedFrame::Refused(Refused::ForeignSpace);
         let input = Input::Gossip { from, token: MessageToken(0), space: Some(space), frame };
         state.remote.push(Some(space), input, 0, now);
     }
@@ -412,7 +412,7 @@ mod tests {
                 Err(refused) => break refused,
             }
         };
-        assert_eq!(refused, AskError::Busy);
+        assert_eq!(refused, RequestError::Busy);
         let depth = inbox.depth();
         let (inputs, closed) = inbox.take(10, Duration::ZERO);
         assert_eq!((inputs.len(), closed, inbox.depth()), (10, false, depth - 10));
@@ -447,7 +447,7 @@ mod tests {
         let (inputs, _) = inbox.take(10, Duration::ZERO);
         let last = inputs.last();
         assert_eq!(inputs.len(), 3);
-        assert!(matches!(last, Some(Input::GivenUp { ticket, .. }) if *ticket == given_up), "{last:?}");
+        assert!(matches!(last, Some(Input::Cancelled { ticket, .. }) if *ticket == given_up), "{last:?}");
     }
 
     #[test]
@@ -456,7 +456,10 @@ mod tests {
         let (reply, mut replied) = oneshot::channel();
         inbox.push_request(LocalRequest::Status, reply).unwrap();
         inbox.close();
-        assert_eq!(inbox.push_request(LocalRequest::Status, oneshot::channel().0), Err(AskError::Stopped));
+        assert_eq!(
+            inbox.push_request(LocalRequest::Status, oneshot::channel().0),
+            Err(RequestError::Stopped)
+        );
         assert!(inbox.take(10, Duration::from_secs(60)).1);
         inbox.fail_waiting();
         assert!(replied.try_recv().is_err());
@@ -484,7 +487,7 @@ mod tests {
                 assert!(!replica.is_finished(), "waiting counts as progress");
                 std::thread::yield_now();
             }
-            inbox.push_unchecked(Input::GivenUp { ticket: RequestTicket(1), space: None });
+            inbox.push_unchecked(Input::Cancelled { ticket: RequestTicket(1), space: None });
         });
         assert!(!inbox.replica_made_progress());
     }

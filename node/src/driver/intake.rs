@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use starling_crdt::base::address::Address;
 use starling_crdt::base::id::AuthorKey;
-use starling_crdt::protocol::budget::Offence;
 use starling_crdt::protocol::connect::{AddressSource, DialTarget};
+use starling_crdt::protocol::rate_limit::Offence;
 use starling_crdt::replica::{Input, MessageToken};
 
 use super::screening::Unvalidated;
@@ -57,7 +57,7 @@ impl Intake {
                 state.messages.insert(number, message.clone());
             }
             Event::Request { body, .. } | Event::Response { result: Ok(body), .. } => {
-                self.metrics.exchange_bytes(Traffic::In, body.len() as u64);
+                self.metrics.sync_bytes(Traffic::In, body.len() as u64);
             }
             _ => {}
         }
@@ -81,7 +81,7 @@ impl Intake {
                 Some(Input::PeerDown { peer: *peer })
             }
             Event::Response { peer, id, result: Err(failure) } => {
-                Some(Input::Answered { peer: *peer, id: *id, answer: Err(failure.to_string()) })
+                Some(Input::Response { peer: *peer, id: *id, answer: Err(failure.to_string()) })
             }
             Event::Dialed { peer, addresses } => {
                 self.link.diagnostics.forget_dials(addresses);
@@ -142,7 +142,7 @@ impl Intake {
             },
             // A second process is running with this peer's key.
             Event::Doubled { peer, address } => {
-                self.metrics.doubled(*peer, address);
+                self.metrics.duplicate_identity(*peer, address);
                 None
             }
             // This peer closes every connection from this node immediately.
@@ -229,15 +229,15 @@ fn core_addresses(addresses: &[String]) -> Vec<Address> {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::protocol::gossip::Screener;
+    use starling_crdt::protocol::gossip::MessageValidator;
 
     use super::*;
     use crate::driver::shared::SharedState;
 
     fn intake(own: AuthorKey, metrics: &Metrics) -> Intake {
         let inbox = Arc::new(Inbox::default());
-        let (screening, _threads) =
-            Screening::start(&Screener::default(), &inbox, metrics).expect("the system gives threads");
+        let (screening, _threads) = Screening::start(&MessageValidator::default(), &inbox, metrics)
+            .expect("the system gives threads");
         Intake {
             shared: Shared::default(),
             inbox,

@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use starling_crdt::base::id::SpaceId;
 use starling_crdt::base::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
-use starling_crdt::protocol::gossip::ScreenedFrame;
+use starling_crdt::protocol::gossip::ValidatedFrame;
 use starling_crdt::replica::{Input, LocalRequest};
 
 use super::precedence::{ACTIVE_PERIOD, Precedence, Throttle};
@@ -34,7 +34,7 @@ const SHORT_LANE_BYTES: usize = 1024 * 1024;
 /// The number of inputs that one counts as: one for each delta of a gossip message, or write of a transaction.
 pub(super) fn weight(input: &Input) -> usize {
     match input {
-        Input::Gossip { frame: ScreenedFrame::Deltas(deltas, _), .. } => deltas.len().max(1),
+        Input::Gossip { frame: ValidatedFrame::Deltas(deltas, _), .. } => deltas.len().max(1),
         Input::Local { request: LocalRequest::Write(request), .. } => request.writes.len().max(1),
         _ => 1,
     }
@@ -174,7 +174,7 @@ pub(super) struct Round {
 #[cfg(test)]
 mod tests {
     use starling_crdt::base::id::AuthorKey;
-    use starling_crdt::protocol::gossip::{Refused, ScreenedDelta};
+    use starling_crdt::protocol::gossip::{Refused, ValidatedDelta};
     use starling_crdt::replica::MessageToken;
     use starling_crdt::replica::{Input, LocalRequest, RequestTicket};
 
@@ -288,7 +288,7 @@ mod tests {
         let mut lanes = Lanes::default();
         for _ in 0..2 {
             let message =
-                ScreenedFrame::Deltas(vec![ScreenedDelta::Refused(Refused::Crash); LANE_SHARE], None);
+                ValidatedFrame::Deltas(vec![ValidatedDelta::Refused(Refused::Crash); LANE_SHARE], None);
             let from = AuthorKey([1; 32]);
             let token = MessageToken(1);
             lanes.push(space, Input::gossip(from, token, (space, message)), 0, now);

@@ -1,6 +1,6 @@
 //! Reports the replica's effects as metrics and as log lines with stable event names.
 
-use starling_crdt::replica::{Counted, Note, Output};
+use starling_crdt::replica::{LogEvent, Metric, Output};
 
 use crate::monitoring::metrics::Metrics;
 
@@ -15,15 +15,15 @@ pub(super) fn report(metrics: &Metrics, effect: &Output) {
             let member = change.author;
             let state = change.to.name();
             let reason = change.reason.code();
-            if change.is_doubt() {
+            if change.is_suspicion() {
                 tracing::debug!(event = "member_doubt", %space, %member, state, reason, "member is {state}");
             } else {
                 tracing::info!(event = "member", %space, %member, state, reason, "member is {state}");
             }
         }
         Output::Count { what, by } => count(metrics, *what, *by),
-        Output::Note(note) => {
-            let should_log = !matches!(note, Note::StoreFault { .. }) || metrics.store_fault();
+        Output::LogEvent(note) => {
+            let should_log = !matches!(note, LogEvent::StoreFault { .. }) || metrics.store_fault();
             if should_log {
                 log(note);
             }
@@ -32,52 +32,52 @@ pub(super) fn report(metrics: &Metrics, effect: &Output) {
     }
 }
 
-fn count(metrics: &Metrics, what: Counted, by: u64) {
+fn count(metrics: &Metrics, what: Metric, by: u64) {
     match what {
-        Counted::Written => metrics.writes(by),
-        Counted::Admitted => metrics.deltas_admitted(by),
-        Counted::Refused(code) => {
+        Metric::Written => metrics.writes(by),
+        Metric::Admitted => metrics.deltas_admitted(by),
+        Metric::Refused(code) => {
             (0..by).for_each(|_| metrics.delta_refused(code));
             tracing::debug!(event = "refused", code, count = by, "rejected data from peer");
         }
-        Counted::Orphaned => {
+        Metric::Orphaned => {
             metrics.orphans(by);
             tracing::debug!(event = "orphaned", count = by, "delta is waiting for its dependencies");
         }
-        Counted::OrphansDropped => metrics.orphans_dropped(by),
-        Counted::Forks => metrics.forks(by),
-        Counted::Quarantined => metrics.quarantined(by),
-        Counted::Exchanges => metrics.exchanges(by),
+        Metric::OrphansDropped => metrics.orphans_dropped(by),
+        Metric::Forks => metrics.forks(by),
+        Metric::Quarantined => metrics.quarantined(by),
+        Metric::SyncSessions => metrics.sync_sessions(by),
         // Already included in the sync byte counters, which are updated when bodies are sent and received.
-        Counted::ServedBytes | Counted::FetchedBytes => {}
+        Metric::ServedBytes | Metric::FetchedBytes => {}
     }
 }
 
-fn log(note: &Note) {
+fn log(note: &LogEvent) {
     match note {
-        Note::Joined { space } => tracing::info!(event = "joined", %space, "joined space"),
-        Note::JoinRefused { space, peer, reason } => {
+        LogEvent::Joined { space } => tracing::info!(event = "joined", %space, "joined space"),
+        LogEvent::JoinRefused { space, peer, reason } => {
             tracing::warn!(event = "join_refused", %space, %peer, reason, "a member refused the join");
         }
-        Note::Fork { space, document, author, seq } => {
+        LogEvent::Fork { space, document, author, seq } => {
             tracing::error!(event = "fork", %space, %document, %author, seq, "fork detected: an author signed two changes with the same sequence number");
         }
-        Note::Quarantined { space, document, change, reason } => {
+        LogEvent::Quarantined { space, document, change, reason } => {
             tracing::warn!(event = "quarantined", %space, %document, %change, reason, "change quarantined");
         }
-        Note::ExchangeRefused { peer, reason } => {
+        LogEvent::SyncRefused { peer, reason } => {
             tracing::warn!(event = "exchange_refused", %peer, reason, "peer refused a sync request");
         }
-        Note::PeerRefused { space, peer, version, needed } => {
+        LogEvent::PeerRefused { space, peer, version, needed } => {
             tracing::warn!(event = "peer_refused", %space, %peer, %version, %needed, "a peer runs too old a release; upgrade it, and its unsent writes will arrive");
         }
-        Note::LevelRaised { space, release } => {
+        LogEvent::LevelRaised { space, release } => {
             tracing::info!(event = "level_raised", %space, %release, "the space's level has risen; earlier releases can no longer open this store");
         }
-        Note::VoidStatement { space, reason } => {
+        LogEvent::VoidStatement { space, reason } => {
             tracing::warn!(event = "void_statement", %space, reason = reason.code(), "membership statement has no effect");
         }
-        Note::StoreFault { error } => {
+        LogEvent::StoreFault { error } => {
             tracing::error!(event = "store_fault", %error, "store operation failed; request rejected");
         }
     }
@@ -89,7 +89,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
-    use starling_crdt::protocol::budget::Offence;
+    use starling_crdt::protocol::rate_limit::Offence;
 
     use super::*;
 
@@ -145,7 +145,7 @@ mod tests {
         for code in
             ["bad_signature", "foreign_actor", "broken_chain", "sequence", "start_op", "fork", "not_allowed"]
         {
-            let (logged, rendered) = reported(&Output::Count { what: Counted::Refused(code), by: 1 });
+            let (logged, rendered) = reported(&Output::Count { what: Metric::Refused(code), by: 1 });
             assert_eq!(logged.lines().count(), 1, "{logged}");
             assert!(logged.contains("event=\"refused\"") && logged.contains(code), "{logged}");
             let metric = format!("starling_deltas_refused_total{{code=\"{code}\"}} 1");
@@ -157,23 +157,23 @@ mod tests {
     fn orphans_forks_and_quarantines_are_reported() {
         let document: DocumentName = "a/b".parse().unwrap();
         let space = SpaceId([1; 32]);
-        let fork = Note::Fork { space, document: document.clone(), author: AuthorKey([2; 32]), seq: 3 };
-        let poison = Note::Quarantined {
+        let fork = LogEvent::Fork { space, document: document.clone(), author: AuthorKey([2; 32]), seq: 3 };
+        let poison = LogEvent::Quarantined {
             space,
             document,
             change: ChangeHash([4; 32]),
             reason: "nested too deep".into(),
         };
         for (note, event) in [(fork, "fork"), (poison, "quarantined")] {
-            let (logged, _) = reported(&Output::Note(note));
+            let (logged, _) = reported(&Output::LogEvent(note));
             assert_eq!(logged.lines().count(), 1, "{logged}");
             assert!(logged.contains(&format!("event=\"{event}\"")), "{logged}");
         }
         for (what, metric) in [
-            (Counted::Orphaned, "starling_orphans_total 2"),
-            (Counted::OrphansDropped, "starling_orphans_dropped_total 2"),
-            (Counted::Forks, "starling_forks_total 2"),
-            (Counted::Quarantined, "starling_quarantined_total 2"),
+            (Metric::Orphaned, "starling_orphans_total 2"),
+            (Metric::OrphansDropped, "starling_orphans_dropped_total 2"),
+            (Metric::Forks, "starling_forks_total 2"),
+            (Metric::Quarantined, "starling_quarantined_total 2"),
         ] {
             let (_, rendered) = reported(&Output::Count { what, by: 2 });
             assert!(rendered.contains(metric), "{metric} is not in {rendered}");

@@ -15,7 +15,7 @@ use std::thread::JoinHandle;
 
 use starling_crdt::base::id::AuthorKey;
 use starling_crdt::base::limits::INBOX_INPUTS_MAX;
-use starling_crdt::protocol::gossip::{Refused, ScreenedFrame, Screener};
+use starling_crdt::protocol::gossip::{MessageValidator, Refused, ValidatedFrame};
 use starling_crdt::replica::{Input, MessageToken};
 
 use super::Inbox;
@@ -60,15 +60,15 @@ impl Screening {
     /// # Errors
     /// If a thread cannot be spawned.
     pub(crate) fn start(
-        screener: &Screener,
+        validator: &MessageValidator,
         inbox: &Arc<Inbox>,
         metrics: &Metrics,
     ) -> std::io::Result<(Self, Vec<JoinHandle<()>>)> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = cores.min(THREADS_MAX);
         Self::start_threads(threads, inbox, metrics, {
-            let screener = screener.clone();
-            move |raw| validate(raw, &screener, threads)
+            let validator = validator.clone();
+            move |raw| validate(raw, &validator, threads)
         })
     }
 
@@ -139,9 +139,9 @@ impl<C: Fn(Unvalidated) -> Option<Input>> Worker<C> {
 
     fn validate_or_fallback(&self, raw: Unvalidated) -> Option<Input> {
         let fallback = fallback(&raw);
-        // Unwind safe: the screener's maps change by single inserts, and all other state belongs to this event.
+        // Unwind safe: the validator's maps change by single inserts, and all other state belongs to this event.
         catch_unwind(AssertUnwindSafe(|| (self.check)(raw))).unwrap_or_else(|_| {
-            self.metrics.screening_panicked();
+            self.metrics.validation_panicked();
             tracing::error!(
                 event = "screening_panicked",
                 "internal error while validating a peer's message; message dropped"
@@ -159,10 +159,10 @@ fn fallback(Unvalidated { event, token }: &Unvalidated) -> Option<Input> {
             from: *from,
             token: *token,
             space: None,
-            frame: ScreenedFrame::Refused(Refused::Crash),
+            frame: ValidatedFrame::Refused(Refused::Crash),
         }),
         Event::Response { peer, id, .. } => {
-            Some(Input::Answered { peer: *peer, id: *id, answer: Err(Refused::Crash.to_string()) })
+            Some(Input::Response { peer: *peer, id: *id, answer: Err(Refused::Crash.to_string()) })
         }
         _ => None,
     }
@@ -179,15 +179,19 @@ fn run_on(threads: usize, work: &(dyn Fn() + Sync)) {
     });
 }
 
-fn validate(Unvalidated { event, token }: Unvalidated, screener: &Screener, threads: usize) -> Option<Input> {
+fn validate(
+    Unvalidated { event, token }: Unvalidated,
+    validator: &MessageValidator,
+    threads: usize,
+) -> Option<Input> {
     match event {
         Event::Gossip { topic, from, payload, .. } => {
-            Some(Input::gossip(from, token, screener.screen_gossip(topic, &payload)))
+            Some(Input::gossip(from, token, validator.validate_gossip(topic, &payload)))
         }
-        Event::Request { peer, id, body } => Some(Input::asked(screener, peer, id, &body)),
+        Event::Request { peer, id, body } => Some(Input::request(validator, peer, id, &body)),
         Event::Response { peer, id, result: Ok(body) } => {
-            let answer = Ok(screener.screen_answer_on(&body, &|work| run_on(threads, work)));
-            Some(Input::Answered { peer, id, answer })
+            let answer = Ok(validator.validate_response_on(&body, &|work| run_on(threads, work)));
+            Some(Input::Response { peer, id, answer })
         }
         _ => None,
     }
@@ -246,14 +250,14 @@ mod tests {
     fn a_thread_that_panics_on_a_message_goes_on_with_the_next() {
         let inbox = Arc::new(Inbox::default());
         let metrics = Metrics::new();
-        let screener = Screener::default();
+        let validator = MessageValidator::default();
         let check = move |raw: Unvalidated| match &raw.event {
             Event::Gossip { payload: body, .. } | Event::Response { result: Ok(body), .. }
                 if body == b"defect" =>
             {
                 panic!("planted")
             }
-            _ => validate(raw, &screener, 1),
+            _ => validate(raw, &validator, 1),
         };
         let (screening, threads) = Screening::start_threads(1, &inbox, &metrics, check).expect("a thread");
         for raw in [gossip(1, b"defect"), answer(2, b"defect"), gossip(3, b"fine"), answer(4, b"fine")] {

@@ -125,7 +125,7 @@ impl Inspector<'_> {
             census.lacks_values_since = None;
             return Ok(Found::Known(row.has_conflicts));
         }
-        let (found, poison) = if reader.is_at_hand(&(index, name.clone())) {
+        let (found, poison) = if reader.is_cached(&(index, name.clone())) {
             reader.recent(space, name, |view, _| any(view), |_| true)?
         } else if record.bytes.is_some_and(|bytes| bytes > BACKGROUND_BUILD_BYTES_MAX) {
             return Ok(Found::TooLarge);

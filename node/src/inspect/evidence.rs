@@ -11,9 +11,9 @@ use starling_api::{
 };
 use starling_crdt::base::id::{ChangeHash, DocumentName, Hex};
 use starling_crdt::base::time::WallTime;
-use starling_crdt::document::{PastChange, PoisonReason};
+use starling_crdt::document::{PastChange, RejectionReason};
 use starling_crdt::store::tables::{FORKED, NOT_REISSUED, OVERDUE, REISSUED, REVOKED};
-use starling_crdt::view::{ForkPlace, HiddenChange, KeptFork, KeptOut};
+use starling_crdt::view::{ForkPlace, HiddenChange, KeptFork, QuarantinedChange};
 use starling_crdt::view::{Preview, preview_readmission};
 
 use super::{
@@ -39,7 +39,7 @@ impl Inspector<'_> {
         let mut page = QuarantinePage::default();
         let began = Instant::now();
         for _ in 0..PAGE_DOCUMENTS_MAX {
-            let found = self.reader.kept_out(self.space, doc.as_ref(), after.as_ref());
+            let found = self.reader.quarantined(self.space, doc.as_ref(), after.as_ref());
             let Some(found) = found.map_err(|fault| load_problem(&fault))? else {
                 if after.is_none() {
                     self.check_exists(doc.as_ref())?;
@@ -77,7 +77,7 @@ impl Inspector<'_> {
     }
 
     /// Describes a quarantined (*kept out*) change.
-    fn kept_out(&self, document: &DocumentName, kept: &KeptOut) -> QuarantineItem {
+    fn kept_out(&self, document: &DocumentName, kept: &QuarantinedChange) -> QuarantineItem {
         let writer = kept.writer;
         // This value only serves to describe the author, so its depth (`step`) and `deletes` are placeholders.
         let change = PastChange {
@@ -162,12 +162,12 @@ impl Inspector<'_> {
 const FORK_ADVICE: &str = "stop all but one of the processes that use this author's identity; if there is only one, treat its key \
  as compromised and have an admin run `starling revoke`";
 
-/// Returns the advice for a quarantine code. A `PoisonReason` says why building the document rejected a change. A
+/// Returns the advice for a quarantine code. A `RejectionReason` says why building the document rejected a change. A
 /// forked change is *reissued* once its edit has been written again.
 fn advice(code: &str) -> &'static str {
-    if code == PoisonReason::Crash.code() {
+    if code == RejectionReason::Crash.code() {
         "report this as a bug; other nodes may show the change"
-    } else if code == PoisonReason::NoRoom.code() {
+    } else if code == RejectionReason::NoRoom.code() {
         "the document has reached the size limit: continue in a new one; other nodes may show the change"
     } else if code == REVOKED {
         "review it with `starling get DOC --at CHANGE`; if it is legitimate, restore it with `starling readmit DOC CHANGE`"

@@ -10,7 +10,9 @@ use starling_api::{
     past::{ChangeItem, Deed, DeedKind, HistoryPage, HistoryQuery, SignedBy},
 };
 use starling_crdt::base::id::{Actor, ChangeHash, DocumentName, Hex};
-use starling_crdt::document::{self, Annotation, Document, PastChange, Telling, Told};
+use starling_crdt::document::{
+    self, Annotation, ChangeDescription, Document, OperationDescription, PastChange,
+};
 use starling_crdt::view::{BuiltView, ChangeFilter, SignedChange, Witness};
 
 use super::{
@@ -245,7 +247,7 @@ impl Inspector<'_> {
             let signed = next.iter().map(|change| stored.get(&change.hash)).collect::<Option<Vec<_>>>();
             let signed = signed.ok_or_else(|| problem(Code::Internal, "a listed change has been pruned"))?;
             let bytes = Vec::from_iter(signed.iter().map(|signed| signed.bytes.as_slice()));
-            let descriptions = document.tell(&bytes).map_err(|error| read_problem(&error))?;
+            let descriptions = document.describe(&bytes).map_err(|error| read_problem(&error))?;
             for ((change, signed), description) in next.iter().zip(signed).zip(descriptions) {
                 let mut item = self.item(name, change, signed, description)?;
                 let annotation = match carrier_of(document, name, signed, witness)? {
@@ -279,7 +281,7 @@ impl Inspector<'_> {
         name: &DocumentName,
         change: &PastChange,
         signed: &SignedChange,
-        description: Telling,
+        description: ChangeDescription,
     ) -> Inspected<ChangeItem> {
         Ok(ChangeItem {
             doc: name.to_string(),
@@ -391,14 +393,14 @@ fn as_carrier(
     Ok(signed.into_values().find(|signed| Annotation::is_carrier(&signed.chunk)))
 }
 
-fn deed(operation: &Told) -> Inspected<Deed> {
+fn deed(operation: &OperationDescription) -> Inspected<Deed> {
     let what = match &operation.deed {
-        document::Deed::Set(value) => DeedKind::Set { value: to_api_value(value)? },
-        document::Deed::Remove => DeedKind::Remove,
-        document::Deed::Increment(by) => DeedKind::Increment { by: *by },
-        document::Deed::Insert(value) => DeedKind::Insert { value: to_api_value(value)? },
-        document::Deed::InsertText(text) => DeedKind::InsertText { text: text.clone() },
-        document::Deed::RemoveText(count) => DeedKind::RemoveText { characters: *count as u64 },
+        document::OperationKind::Set(value) => DeedKind::Set { value: to_api_value(value)? },
+        document::OperationKind::Remove => DeedKind::Remove,
+        document::OperationKind::Increment(by) => DeedKind::Increment { by: *by },
+        document::OperationKind::Insert(value) => DeedKind::Insert { value: to_api_value(value)? },
+        document::OperationKind::InsertText(text) => DeedKind::InsertText { text: text.clone() },
+        document::OperationKind::RemoveText(count) => DeedKind::RemoveText { characters: *count as u64 },
     };
     Ok(Deed { what, pointer: operation.pointer.to_string(), gone: operation.gone })
 }

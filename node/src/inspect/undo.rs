@@ -254,7 +254,8 @@ impl Inspector<'_> {
             match self.if_still_listed(name, |this| target(this, name)) {
                 Ok(None) => {}
                 Ok(Some(target)) => {
-                    bytes += target.current.iter().chain(&target.wanted).map(Json::weight).sum::<usize>();
+                    bytes +=
+                        target.current.iter().chain(&target.wanted).map(Json::estimated_size).sum::<usize>();
                     self.add(&mut plan, name, target, documents.dry_run, previous)?;
                 }
                 Err(problem) if documents.doc.is_some() => return Err(problem),

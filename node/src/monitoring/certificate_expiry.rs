@@ -74,7 +74,7 @@ impl ChainStatus {
     fn check(&self, validity: &Validity, now: i64) -> Option<Warning> {
         let Validity { index, ref subject, not_before, not_after } = *validity;
         let notice = NOTICE_SECONDS_MAX.min((not_after - not_before) / NOTICE_LIFETIME_DIVISOR);
-        let until = |time: i64| duration::told(Duration::from_secs(time.abs_diff(now)));
+        let until = |time: i64| duration::format(Duration::from_secs(time.abs_diff(now)));
         let (kind, finding) = if now > not_after {
             (CERTIFICATE_INVALID, format!("expired at {}, {} ago", date(not_after), until(not_after)))
         } else if now < not_before {

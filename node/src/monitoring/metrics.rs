@@ -182,7 +182,7 @@ impl Metrics {
         macro_rules! registered {
             ($name:literal, $metric:expr) => {{
                 let metric = $metric;
-                registry.register($name, table::meaning($name), metric.clone());
+                registry.register($name, table::help($name), metric.clone());
                 metric
             }};
         }
@@ -297,7 +297,6 @@ impl Metrics {
     }
 
     /// Counts a protocol violation by a peer.
-    #[doc(alias = "protocol_violation")]
     pub fn offence(&self, kind: &'static str) {
         self.0.offences.get_or_create(&Kind { kind }).inc();
     }
@@ -323,20 +322,17 @@ impl Metrics {
     }
 
     /// Counts started anti-entropy sessions.
-    #[doc(alias = "anti_entropy_sessions")]
-    pub fn exchanges(&self, count: u64) {
+    pub fn sync_sessions(&self, count: u64) {
         self.0.exchanges.inc_by(count);
     }
 
     /// Counts a panic during message validation.
-    #[doc(alias = "validation_panicked")]
-    pub fn screening_panicked(&self) {
+    pub fn validation_panicked(&self) {
         self.0.screening_panics.inc();
     }
 
     /// Counts bytes of anti-entropy traffic.
-    #[doc(alias = "anti_entropy_bytes")]
-    pub fn exchange_bytes(&self, way: Traffic, bytes: u64) {
+    pub fn sync_bytes(&self, way: Traffic, bytes: u64) {
         self.0.exchange_bytes.get_or_create(&way.label()).inc_by(bytes);
     }
 
@@ -375,8 +371,7 @@ impl Metrics {
     }
 
     /// Sets the size of the store file and, if known, the free space on its file system.
-    #[doc(alias = "free_space")]
-    pub fn store_room(&self, bytes: u64, free_bytes: Option<u64>) {
+    pub fn store_space(&self, bytes: u64, free_bytes: Option<u64>) {
         self.0.store_bytes.set(gauge(bytes));
         if let Some(free_bytes) = free_bytes {
             self.0.store_free_bytes.set(gauge(free_bytes));
@@ -432,9 +427,8 @@ impl Metrics {
     }
 
     /// Time since the document cache was last too small for the working set, if ever.
-    #[doc(alias = "cache_thrashing")]
     #[must_use]
-    pub fn documents_short(&self) -> Option<Duration> {
+    pub fn cache_thrashing(&self) -> Option<Duration> {
         self.0.shortage.last()
     }
 

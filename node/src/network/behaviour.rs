@@ -15,11 +15,11 @@ use super::connections::mdns::start_mdns;
 use super::directory::{NonDiallingKademlia, directory};
 use super::gossip::direct_only::DirectOnly;
 use super::gossip::push::{PUSH_PROTOCOL, PushStreams};
-use super::limits::{EXCHANGE_STREAMS_MAX, REQUEST_TIME_MAX, REQUEST_TIMEOUT};
+use super::limits::{REQUEST_TIME_MAX, REQUEST_TIMEOUT, SYNC_STREAMS_MAX};
 use super::liveness::pings::{METERED_PROTOCOL, Pings};
 use super::members::Members;
 use super::nat::Nat;
-use super::sync::framing::{DEFLATE_PROTOCOL, EXCHANGE_PROTOCOL, FrameCodec};
+use super::sync::framing::{DEFLATE_PROTOCOL, FrameCodec, SYNC_PROTOCOL};
 
 /// The protocol version sent in identify. A peer that sends another is not a Starling node.
 pub(crate) const PROTOCOL: &str = "/starling/0";
@@ -56,7 +56,7 @@ impl Protocols {
         let announced =
             [DEFLATE_PROTOCOL].into_iter().chain(config.link.is_metered.then_some(METERED_PROTOCOL));
         let announced = announced.map(|protocol| (protocol, ProtocolSupport::Inbound));
-        let exchange = request_response::Config::default().with_max_concurrent_streams(EXCHANGE_STREAMS_MAX);
+        let exchange = request_response::Config::default().with_max_concurrent_streams(SYNC_STREAMS_MAX);
         let mdns = config.mdns.then(|| start_mdns(mdns::Config::default(), keypair.public().to_peer_id()));
         Self {
             blocked: allow_block_list::Behaviour::default(),
@@ -68,11 +68,11 @@ impl Protocols {
             push_streams: DirectOnly::new(PushStreams::default()),
             nat,
             exchange: request_response::Behaviour::new(
-                announced.chain([(EXCHANGE_PROTOCOL, ProtocolSupport::Full)]),
+                announced.chain([(SYNC_PROTOCOL, ProtocolSupport::Full)]),
                 exchange.with_request_timeout(REQUEST_TIME_MAX),
             ),
             identify: identify::Behaviour::new(identify),
-            ping: Pings::new(config.patience),
+            ping: Pings::new(config.timeouts),
             mdns: mdns.flatten().into(),
             mdns_v6: None.into(),
             directory: directory(

@@ -67,7 +67,7 @@ pub enum Command {
         peer: AuthorKey,
         /// A caller-chosen ID, returned with the response.
         id: u64,
-        /// At most `EXCHANGE_FRAME_BYTES_MAX` bytes.
+        /// At most `SYNC_FRAME_BYTES_MAX` bytes.
         body: Vec<u8>,
     },
     /// Responds to a request. It has no effect if the requester has disconnected or timed out.
@@ -76,7 +76,7 @@ pub enum Command {
         peer: AuthorKey,
         /// From [`super::Event::Request`].
         id: u64,
-        /// At most `EXCHANGE_FRAME_BYTES_MAX` bytes.
+        /// At most `SYNC_FRAME_BYTES_MAX` bytes.
         body: Vec<u8>,
     },
     /// Drops a request without a response. The request fails immediately at the requester.

@@ -95,7 +95,6 @@ pub enum DialFailure {
 }
 
 /// A protocol violation at the network layer.
-#[doc(alias = "ProtocolViolation")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Offence {
     /// The peer sent a sync frame over the size limit.
@@ -182,7 +181,7 @@ pub enum Event {
         peer: AuthorKey,
         /// The ID for the response.
         id: u64,
-        /// At most `EXCHANGE_FRAME_BYTES_MAX` bytes.
+        /// At most `SYNC_FRAME_BYTES_MAX` bytes.
         body: Vec<u8>,
     },
     /// The result of a [`super::Command::Request`]. May follow the peer's `PeerDown`.

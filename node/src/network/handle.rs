@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use starling_crdt::base::id::{AuthorKey, Topic};
-use starling_crdt::base::limits::{EXCHANGE_FRAME_BYTES_MAX, GOSSIP_BYTES_MAX};
+use starling_crdt::base::limits::{GOSSIP_BYTES_MAX, SYNC_FRAME_BYTES_MAX};
 use starling_crdt::protocol::gossip::router::Routing;
 use tokio::sync::{mpsc, watch};
 
@@ -108,10 +108,10 @@ impl NetworkHandle {
                 Some(Quota::reserve(&self.data, check_size(payload.len(), GOSSIP_BYTES_MAX)?)?)
             }
             Command::Request { body, .. } => {
-                Some(Quota::reserve(&self.data, check_size(body.len(), EXCHANGE_FRAME_BYTES_MAX)?)?)
+                Some(Quota::reserve(&self.data, check_size(body.len(), SYNC_FRAME_BYTES_MAX)?)?)
             }
             Command::Respond { body, .. } => {
-                check_size(body.len(), EXCHANGE_FRAME_BYTES_MAX)?;
+                check_size(body.len(), SYNC_FRAME_BYTES_MAX)?;
                 None
             }
             Command::Verdict { .. } | Command::Decline { .. } => None,
@@ -278,13 +278,13 @@ mod tests {
     fn bytes_are_bounded_and_given_back() {
         let (handle, mut queue) = queue();
         let peer = AuthorKey([2; 32]);
-        let request = || Command::Request { peer, id: 1, body: vec![0; EXCHANGE_FRAME_BYTES_MAX] };
-        let fit = DATA_COMMANDS_BYTES_MAX / EXCHANGE_FRAME_BYTES_MAX;
+        let request = || Command::Request { peer, id: 1, body: vec![0; SYNC_FRAME_BYTES_MAX] };
+        let fit = DATA_COMMANDS_BYTES_MAX / SYNC_FRAME_BYTES_MAX;
         for _ in 0..fit {
             assert_eq!(handle.send(request()), Ok(()));
         }
         assert_eq!(handle.send(request()), Err(SendError::Full));
-        let respond = Command::Respond { peer, id: 1, body: vec![0; EXCHANGE_FRAME_BYTES_MAX] };
+        let respond = Command::Respond { peer, id: 1, body: vec![0; SYNC_FRAME_BYTES_MAX] };
         assert_eq!(handle.send(respond), Ok(()), "an answer always has room");
         drop(queue.commands.try_recv().expect("the first"));
         assert_eq!(handle.send(request()), Ok(()));

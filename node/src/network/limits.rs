@@ -3,7 +3,7 @@
 use std::num::NonZeroU8;
 use std::time::Duration;
 
-use starling_crdt::base::limits::{EXCHANGE_FRAME_BYTES_MAX, INBOX_INPUTS_MAX};
+use starling_crdt::base::limits::{INBOX_INPUTS_MAX, SYNC_FRAME_BYTES_MAX};
 
 /// Maximum queued data commands (publish, request). Beyond it `send` fails as full. The swarm handles a command in
 /// microseconds, so a full queue means that the machine is overloaded.
@@ -57,16 +57,15 @@ pub(crate) const INBOUND_REQUESTS_PER_PEER_MAX: usize = 24;
 /// Maximum inbound requests in progress from all peers.
 pub(crate) const INBOUND_REQUESTS_MAX: usize = 256;
 /// Maximum sync streams on one connection, in both directions.
-pub(crate) const EXCHANGE_STREAMS_MAX: usize =
-    OUTBOUND_REQUESTS_PER_PEER_MAX + INBOUND_REQUESTS_PER_PEER_MAX + 8;
+pub(crate) const SYNC_STREAMS_MAX: usize = OUTBOUND_REQUESTS_PER_PEER_MAX + INBOUND_REQUESTS_PER_PEER_MAX + 8;
 /// Receive budget for requests, in bytes. A request that would exceed it is dropped.
 pub(crate) const REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// One connection's share of that budget: two maximum-size frames. A peer sends its requests in sequence.
-pub(crate) const REQUEST_BYTES_PER_CONNECTION_MAX: usize = 2 * EXCHANGE_FRAME_BYTES_MAX;
+pub(crate) const REQUEST_BYTES_PER_CONNECTION_MAX: usize = 2 * SYNC_FRAME_BYTES_MAX;
 /// Receive budget for responses, in bytes. A response that would exceed it is dropped. It is separate so that peers'
 /// requests cannot starve this node's anti-entropy.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
-const _: () = assert!(REQUEST_BYTES_MAX > 16 * EXCHANGE_FRAME_BYTES_MAX);
+const _: () = assert!(REQUEST_BYTES_MAX > 16 * SYNC_FRAME_BYTES_MAX);
 /// Timeout of a request during which no transfer with its peer makes progress. Also the time in
 /// which this node must begin a response.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

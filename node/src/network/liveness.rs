@@ -1,6 +1,6 @@
 //! Detects dead connections from unanswered pings.
 //!
-//! A connection without a ping response for the timeout in [`Patience`] is reported dead within [`CHECK_PERIOD`], even
+//! A connection without a ping response for the timeout in [`Timeouts`] is reported dead within [`CHECK_PERIOD`], even
 //! if the remote host lost power and sends nothing. Time for which this node was paused does not count.
 //!
 //! libp2p's ping protocol sends the pings but cannot detect this itself: it does not report the first failure, and the
@@ -23,9 +23,8 @@ pub(crate) const CHECK_PERIOD: Duration = Duration::from_millis(500);
 const SUSPECT_GRACE: Duration = Duration::from_secs(3);
 
 /// Liveness timeouts: the ping interval and the connection timeout.
-#[doc(alias = "Timeouts")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Patience {
+pub struct Timeouts {
     /// Interval between pings. Each costs about 60 bytes in both directions on every connection.
     pub ping_period: Duration,
     /// Maximum time without a ping response. Data sent to a dead host during this time is lost until anti-entropy
@@ -34,7 +33,7 @@ pub struct Patience {
     pub silence_max: Duration,
 }
 
-impl Patience {
+impl Timeouts {
     /// Timeouts for links with millisecond latency. A dead host is detected within five seconds.
     pub const SHORT: Self =
         Self { ping_period: Duration::from_secs(2), silence_max: Duration::from_millis(4_500) };
@@ -54,7 +53,7 @@ struct LastResponse {
     at: Instant,
     has_responded: bool,
     suspect: bool,
-    timeouts: Patience,
+    timeouts: Timeouts,
     /// The bytes received on the connection, when they were last counted.
     received: u64,
 }
@@ -62,13 +61,13 @@ struct LastResponse {
 /// The last ping response on each connection.
 #[derive(Debug)]
 pub(crate) struct Liveness {
-    timeouts: Patience,
+    timeouts: Timeouts,
     answered: BTreeMap<ConnectionId, LastResponse>,
     last_check: Instant,
 }
 
 impl Liveness {
-    pub(crate) fn new(timeouts: Patience, now: Instant) -> Self {
+    pub(crate) fn new(timeouts: Timeouts, now: Instant) -> Self {
         Self { timeouts, answered: BTreeMap::new(), last_check: now }
     }
 
@@ -81,7 +80,7 @@ impl Liveness {
         );
     }
 
-    pub(crate) fn set_timeouts(&mut self, connection: ConnectionId, timeouts: Patience) {
+    pub(crate) fn set_timeouts(&mut self, connection: ConnectionId, timeouts: Timeouts) {
         self.answered.entry(connection).and_modify(|answer| answer.timeouts = timeouts);
     }
 
@@ -120,7 +119,7 @@ impl Liveness {
         let mut dead = Vec::new();
         for (connection, answered) in &mut self.answered {
             answered.at = (answered.at + paused_for).min(now);
-            let Patience { ping_period, silence_max } = answered.timeouts;
+            let Timeouts { ping_period, silence_max } = answered.timeouts;
             let allowed = if answered.suspect {
                 silence_max.min(ping_period.saturating_add(SUSPECT_GRACE))
             } else {
@@ -153,7 +152,7 @@ mod tests {
     #[tokio::test]
     async fn only_timed_out_connections_are_reported_dead_and_only_once() {
         let start = Instant::now();
-        let mut liveness = Liveness::new(Patience::SHORT, start);
+        let mut liveness = Liveness::new(Timeouts::SHORT, start);
         let silent = 1;
         let answering = 2;
         let gone = 3;
@@ -174,7 +173,7 @@ mod tests {
     async fn a_suspect_connection_must_answer_its_next_ping() {
         let start = Instant::now();
         let id = ConnectionId::new_unchecked;
-        let mut liveness = Liveness::new(Patience::LONG, start);
+        let mut liveness = Liveness::new(Timeouts::LONG, start);
         for connection in [id(1), id(2)] {
             liveness.connected(connection, start);
             liveness.mark_suspect(connection);
@@ -188,9 +187,9 @@ mod tests {
     async fn a_metered_connection_lives_for_as_long_as_bytes_arrive() {
         let start = Instant::now();
         let id = ConnectionId::new_unchecked(1);
-        let mut liveness = Liveness::new(Patience::SHORT, start);
+        let mut liveness = Liveness::new(Timeouts::SHORT, start);
         liveness.connected(id, start);
-        liveness.set_timeouts(id, Patience::TOWARDS_METERED);
+        liveness.set_timeouts(id, Timeouts::TOWARDS_METERED);
         assert_eq!(ticks(&mut liveness, start, 40), []);
         let later = start + Duration::from_secs(40);
         liveness.count_received(id, 7, later);
@@ -201,7 +200,7 @@ mod tests {
     #[tokio::test]
     async fn a_local_pause_does_not_count_towards_timeouts() {
         let start = Instant::now();
-        let mut liveness = Liveness::new(Patience::SHORT, start);
+        let mut liveness = Liveness::new(Timeouts::SHORT, start);
         liveness.connected(ConnectionId::new_unchecked(1), start);
         let resumed = start + Duration::from_secs(3_600);
         assert_eq!(liveness.dead(resumed), []);

@@ -31,7 +31,7 @@ use self::quic::Quic;
 use self::tcp::Streams;
 use super::limits::{DIAL_TIMEOUT, QUIC_CONNECTION_BYTES_MAX, QUIC_STREAM_BYTES_MAX, STREAMS_MAX};
 use super::stats::traffic::NewConnections;
-use super::{Egress, NetworkConfig, NetworkError, Patience};
+use super::{Egress, NetworkConfig, NetworkError, Timeouts};
 use crate::monitoring::metrics::Registry;
 
 type Connection = (PeerId, StreamMuxerBox);
@@ -48,7 +48,7 @@ pub(crate) fn transport(
     let egress = &config.link.egress;
     let own = keypair.public().to_peer_id();
     let is_own = Arc::new(move |(peer, _): &Connection| *peer == own);
-    let inner = ip_transport(keypair, config.patience, egress, circuits)?;
+    let inner = ip_transport(keypair, config.timeouts, egress, circuits)?;
     let resolving = ResolvingTransport::new(inner, system_resolver(), is_own, egress.clone());
     let traffic = config.traffic.clone();
     let counted = BandwidthTransport::new(resolving, registry).map(move |(peer, muxer), endpoint| {
@@ -60,7 +60,7 @@ pub(crate) fn transport(
 
 fn ip_transport(
     keypair: &Keypair,
-    timeouts: Patience,
+    timeouts: Timeouts,
     egress: &Egress,
     circuits: relay::client::Transport,
 ) -> Result<Boxed<Connection>, NetworkError> {
@@ -83,7 +83,7 @@ fn ip_transport(
     Ok(used.boxed())
 }
 
-fn quic_config(keypair: &Keypair, timeouts: Patience) -> libp2p::quic::Config {
+fn quic_config(keypair: &Keypair, timeouts: Timeouts) -> libp2p::quic::Config {
     let mut config = libp2p::quic::Config::new(keypair);
     config.max_concurrent_stream_limit = STREAMS_MAX as u32;
     config.max_stream_data = QUIC_STREAM_BYTES_MAX;
@@ -101,8 +101,8 @@ mod tests {
 
     #[test]
     fn quic_waits_as_long_as_the_profile_promises() {
-        let config = quic_config(&Keypair::generate_ed25519(), Patience::LONG);
-        assert!(u128::from(config.max_idle_timeout) > Patience::LONG.silence_max.as_millis());
+        let config = quic_config(&Keypair::generate_ed25519(), Timeouts::LONG);
+        assert!(u128::from(config.max_idle_timeout) > Timeouts::LONG.silence_max.as_millis());
         assert_eq!(config.handshake_timeout, DIAL_TIMEOUT);
     }
 }

@@ -21,7 +21,7 @@ use super::{CloseInboxOnDrop, Node};
 use crate::bootstrap::Secrets;
 use crate::config::memory_budget::MemoryBudget;
 use crate::config::{ByteSize, Config, Profile};
-use crate::driver::handle::{AskError, NodeHandle};
+use crate::driver::handle::{NodeHandle, RequestError};
 use crate::driver::{Inbox, Intake, Outlet, Screening, Shared, TimedStore};
 use crate::http::{Http, ListenError};
 use crate::monitoring::metrics::Metrics;
@@ -199,7 +199,7 @@ impl NodeBuilder {
         let mut replica = self.open_replica(TimedStore::new(store, metrics.clone()), author, seeds, clock)?;
         // Half for the replica thread's document cache, half for the readers' cache.
         let documents_bytes = memory.documents / 2;
-        replica.bound_documents(documents_bytes);
+        replica.set_memory_budget(documents_bytes);
         replica.bound_histories(memory.histories);
         metrics.memory_limit(memory.limit);
         let inbox = Arc::new(Inbox::default());
@@ -225,7 +225,7 @@ impl NodeBuilder {
             report.is_revoked = true;
             handle.recovery().set_freshness(space, report);
         }
-        let network = start_network(config, seed, &replica.screener(), &handle, &inbox, &shared)?;
+        let network = start_network(config, seed, &replica.validator(), &handle, &inbox, &shared)?;
         let outlet =
             Outlet { network: network.clone(), shared, inbox: inbox.clone(), handle: handle.clone() };
         let replica = driver::start(replica, clock, inbox.clone(), outlet, metrics)
@@ -291,7 +291,7 @@ struct Storage {
 async fn join_by_tickets(node: &Node, tickets: Vec<Ticket>) -> Result<(), StartError> {
     for ticket in tickets {
         let space = ticket.genesis.space_id();
-        let awaited = node.service.expect_first_sync(space).map_err(AskError::Refused)?;
+        let awaited = node.service.expect_first_sync(space).map_err(RequestError::Refused)?;
         node.handle.request(LocalRequest::Join { ticket: Box::new(ticket), awaited: Some(awaited) }).await?;
     }
     Ok(())
@@ -343,12 +343,12 @@ pub(super) fn label(text: &str) -> Label {
 fn start_network(
     config: &Config,
     seed: Zeroizing<[u8; 32]>,
-    screener: &starling_crdt::protocol::gossip::Screener,
+    validator: &starling_crdt::protocol::gossip::MessageValidator,
     handle: &NodeHandle,
     inbox: &Arc<Inbox>,
     shared: &Shared,
 ) -> Result<NetworkHandle, StartError> {
-    let (screening, _threads) = Screening::start(screener, inbox, handle.metrics())
+    let (screening, _threads) = Screening::start(validator, inbox, handle.metrics())
         .map_err(|source| StartError::System { what: "thread", source })?;
     let mut intake = Intake {
         shared: shared.clone(),
@@ -363,7 +363,7 @@ fn start_network(
         listen: config.listen.clone(),
         advertise: config.advertise.clone(),
         mdns: config.mdns,
-        patience: config.profile.timeouts(),
+        timeouts: config.profile.timeouts(),
         connections: config
             .max_connections
             .map(|total| network::ConnectionLimits::with_total(total.get()))

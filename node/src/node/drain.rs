@@ -10,7 +10,7 @@ use starling_crdt::replica::{LocalRequest, Refusal};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::StopError;
-use crate::driver::handle::{AskError, NodeHandle};
+use crate::driver::handle::{NodeHandle, RequestError};
 use crate::process::shutdown::Shutdown;
 use crate::service::read::space_names;
 
@@ -36,12 +36,12 @@ pub(super) async fn drain(
     for space in remaining.keys() {
         tracing::warn!(event = "drain_unconfirmed", %space, "no member that stays has confirmed this node's data; keep its disk");
     }
-    let is_lost = |error: &AskError| matches!(error, AskError::Refused(Refusal::OnlyCopyIsEphemeral));
+    let is_lost = |error: &RequestError| matches!(error, RequestError::Refused(Refusal::OnlyCopyIsEphemeral));
     if remaining.values().flatten().any(is_lost) { Err(StopError::OnlyCopy) } else { Ok(()) }
 }
 
 /// Drains the spaces that have no reply yet. It removes those that are confirmed, and records the error of the others.
-async fn ask(node: &NodeHandle, remaining: &mut BTreeMap<SpaceId, Option<AskError>>, deadline: Instant) {
+async fn ask(node: &NodeHandle, remaining: &mut BTreeMap<SpaceId, Option<RequestError>>, deadline: Instant) {
     let open = remaining.iter().filter(|(_, error)| error.is_none()).map(|(space, _)| *space);
     let waits = stream::iter(Vec::from_iter(open)).map(|space| async move {
         let timeout = deadline.saturating_duration_since(Instant::now());

@@ -6,7 +6,7 @@ use starling_crdt::charter::TicketError;
 use starling_crdt::store::StoreError;
 use starling_store::OpenError;
 
-use crate::driver::handle::AskError;
+use crate::driver::handle::RequestError;
 use crate::http::ListenError;
 use crate::network::NetworkError;
 use crate::storage::identity::IdentityError;
@@ -58,7 +58,7 @@ pub enum StartError {
     },
     /// The replica rejected a request during startup.
     #[error("cannot join: {0}")]
-    Join(#[from] AskError),
+    Join(#[from] RequestError),
 }
 
 /// The node did not shut down cleanly.

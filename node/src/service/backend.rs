@@ -18,7 +18,7 @@ use std::{
 };
 
 use starling_api::Code;
-use starling_crdt::admin::verify::{AsideDigest, Damage, Mended};
+use starling_crdt::admin::verify::{AsideDigest, Damage, Repaired};
 use starling_crdt::base::address::Address;
 use starling_crdt::base::id::{AuthorKey, DocumentName, SpaceId};
 use starling_crdt::base::seal::EpochKey;
@@ -26,7 +26,8 @@ use starling_crdt::charter::Charter;
 use starling_crdt::charter::{Label, Prefix, Role, Ticket};
 use starling_crdt::replica::{CheckRequest, Selected, Selection, Shortfall, WaitRequest};
 use starling_crdt::replica::{
-    Compacted, Compared, LocalRequest, MemberReport, PeerReport, Refusal, Reply, SpaceReport, Status, Waited,
+    Compacted, ComparisonOutcome, LocalRequest, MemberReport, PeerReport, Refusal, Reply, SpaceReport,
+    Status, Waited,
 };
 use starling_crdt::store::{StoreError, StoreRead};
 use starling_crdt::view::Reader;
@@ -45,7 +46,7 @@ use super::{
     rules::RuleCache,
     token_store::Credential,
 };
-use crate::driver::handle::{AskError, NodeHandle};
+use crate::driver::handle::{NodeHandle, RequestError};
 use crate::network::PeerBytes;
 use crate::storage::identity;
 use allowance::{Allowances, Resource};
@@ -207,13 +208,13 @@ impl Backend {
     async fn submit_with_retry<T>(
         &self,
         submit_timeout: Duration,
-        submit: impl Fn() -> Result<T, AskError>,
+        submit: impl Fn() -> Result<T, RequestError>,
     ) -> Result<T, ServiceError> {
         let give_up = Instant::now() + submit_timeout;
         loop {
             match submit() {
                 Ok(answer) => return Ok(answer),
-                Err(AskError::Busy) if Instant::now() < give_up => sleep(SUBMIT_PAUSE).await,
+                Err(RequestError::Busy) if Instant::now() < give_up => sleep(SUBMIT_PAUSE).await,
                 Err(error) => {
                     let refused = to_service_error(error);
                     // A rejected batch line is inside a 200 response, so the HTTP guard does not count it.
@@ -274,12 +275,12 @@ impl Backend {
         &self,
         damage: Damage,
         kept: BTreeSet<AsideDigest>,
-    ) -> Result<Mended, RepairError> {
+    ) -> Result<Repaired, RepairError> {
         let request =
-            || self.handle.submit(LocalRequest::Mend { damage: damage.clone(), kept: kept.clone() });
+            || self.handle.submit(LocalRequest::Repair { damage: damage.clone(), kept: kept.clone() });
         let answer = self.submit_with_retry(SUBMIT_TIME_MAX, request).await.map_err(RepairError::Refused)?;
         match answer.await {
-            Ok(Ok(Reply::Mended(repaired))) => Ok(*repaired),
+            Ok(Ok(Reply::Repaired(repaired))) => Ok(*repaired),
             Ok(Err(Refusal::Store(error))) => Err(RepairError::Store(error)),
             Ok(Err(refusal)) => Err(RepairError::Refused(refusal.into())),
             Ok(Ok(other)) => Err(RepairError::Refused(unexpected(&other))),
@@ -383,7 +384,7 @@ impl Backend {
         document: Option<DocumentName>,
         peer: AuthorKey,
         timeout: Duration,
-    ) -> Result<Compared, ServiceError> {
+    ) -> Result<ComparisonOutcome, ServiceError> {
         let request = |timeout| self.ask(LocalRequest::Compare { space, document, peer, timeout });
         match self.ask_peers(Resource::Comparisons, timeout, request).await? {
             Reply::Compared(compared) => Ok(compared),
@@ -461,11 +462,11 @@ fn as_waited(reply: Reply) -> Result<Waited, ServiceError> {
     }
 }
 
-fn to_service_error(error: AskError) -> ServiceError {
+fn to_service_error(error: RequestError) -> ServiceError {
     match error {
-        AskError::Refused(refusal) => refusal.into(),
-        AskError::Busy => refused(Code::Busy, "request queue is full"),
-        AskError::Stopped => stopped(),
+        RequestError::Refused(refusal) => refusal.into(),
+        RequestError::Busy => refused(Code::Busy, "request queue is full"),
+        RequestError::Stopped => stopped(),
     }
 }
 

@@ -12,7 +12,7 @@ use starling_api::{
     space::Role,
 };
 use starling_crdt::base::id::{AuthorKey, DocumentName, SpaceId};
-use starling_crdt::replica::{self, Comparison, MemberReport, Unasked};
+use starling_crdt::replica::{self, Comparison, ComparisonError, MemberReport};
 
 use super::{
     Service, ServiceError,
@@ -90,15 +90,15 @@ async fn check_document_exists(
 
 fn to_api(
     key: AuthorKey,
-    compared: replica::Compared,
+    compared: replica::ComparisonOutcome,
     prefix: Option<&str>,
     members: &[MemberReport],
 ) -> Compared {
     let outcome = match compared {
-        replica::Compared::Unasked(why) => {
+        replica::ComparisonOutcome::Unasked(why) => {
             failed_comparison(&why, members.iter().find(|found| found.member.key == key))
         }
-        replica::Compared::With(found) => {
+        replica::ComparisonOutcome::With(found) => {
             let mut found = comparison_report(&found, members);
             if let Some(prefix) = prefix {
                 found.differences.retain(|run| run.doc.as_ref().is_none_or(|doc| doc.starts_with(prefix)));
@@ -115,30 +115,30 @@ fn to_api(
     Compared { name: holder.name, key: holder.key, outcome }
 }
 
-fn failed_comparison(why: &Unasked, member: Option<&MemberReport>) -> Outcome {
+fn failed_comparison(why: &ComparisonError, member: Option<&MemberReport>) -> Outcome {
     let state_note = member.map_or(String::new(), |member| {
         let known = report::member(member);
         let since = known
             .since_ms
-            .map_or(String::new(), |ms| format!(" for {}", duration::told(Duration::from_millis(ms))));
+            .map_or(String::new(), |ms| format!(" for {}", duration::format(Duration::from_millis(ms))));
         format!("; it is {}{since}", known.state)
     });
     let (code, why) = match why {
-        Unasked::NotConnected => {
+        ComparisonError::NotConnected => {
             (UnaskedCode::NotConnected, format!("this node has no connection with it{state_note}"))
         }
-        Unasked::Lost => (
+        ComparisonError::Lost => (
             UnaskedCode::ConnectionLost,
             format!("the connection was lost during the comparison{state_note}"),
         ),
-        Unasked::TimedOut => (UnaskedCode::TimedOut, "it did not answer in time".to_owned()),
-        Unasked::Refused(reason) => (UnaskedCode::Refused, format!("it refused: {reason}")),
+        ComparisonError::TimedOut => (UnaskedCode::TimedOut, "it did not answer in time".to_owned()),
+        ComparisonError::Refused(reason) => (UnaskedCode::Refused, format!("it refused: {reason}")),
     };
     Outcome::Unasked { code, why }
 }
 
 fn comparison_report(found: &Comparison, members: &[MemberReport]) -> Told {
-    let span = |from: replica::Held, to: replica::Held| Span {
+    let span = |from: replica::ComparedState, to: replica::ComparedState| Span {
         from: report::position(from.position),
         to: report::position(to.position),
     };

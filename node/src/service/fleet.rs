@@ -11,7 +11,7 @@ use starling_api::{
 };
 use starling_crdt::base::id::{AuthorKey, SpaceId};
 use starling_crdt::base::locks::lock;
-use starling_crdt::protocol::membership::{Reason, State, own_beacon_period};
+use starling_crdt::protocol::membership::{Reason, State, interval_for};
 use starling_crdt::replica::MemberReport;
 
 use super::{
@@ -44,7 +44,7 @@ impl Lags {
         let mut checkpoints = lock(&self.0);
         let previous = std::mem::take(&mut *checkpoints);
         for space in spaces {
-            let period = own_beacon_period(space.members.len());
+            let period = interval_for(space.members.len());
             // A host that has left the space may keep its connection.
             for member in
                 space.members.iter().filter(|member| member.connected && member.state != Some(State::Left))

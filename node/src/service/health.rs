@@ -137,7 +137,7 @@ impl Service {
     /// All metrics, in the OpenMetrics text format.
     pub async fn metrics(&self) -> Result<String, ServiceError> {
         let node = self.authorize(Role::Reader, Target::Node)?;
-        node.host.metrics.store_room(node.host.store_bytes(), node.host.free_bytes());
+        node.host.metrics.store_space(node.host.store_bytes(), node.host.free_bytes());
         node.host.metrics.inbox_depth(node.inbox_depth());
         // If the replica does not respond in time, the metrics keep their previous values.
         let node_snapshot = monitor::within(STATUS_SHORT_TIME_MAX, monitor::node_snapshot(node)).await;

@@ -12,7 +12,7 @@ use starling_api::{Code, Problem, status::Warning, warning};
 use starling_crdt::base::id::SpaceId;
 use starling_crdt::base::time::WallTime;
 use starling_crdt::replica::SpaceReport;
-use starling_crdt::view::{KeptOutCounts, ReadFault, Reader};
+use starling_crdt::view::{QuarantineCounts, ReadFault, Reader};
 
 use super::{
     ServiceError,
@@ -65,8 +65,8 @@ pub(super) async fn node_snapshot(node: &Backend) -> Result<NodeSnapshot, Servic
         store_fault: if unreadable > 0 { Some(Duration::ZERO) } else { node.host.metrics.store_fault_age() },
         lost_spaces: node.freshness().record().lost(),
         busy: node.host.metrics.last_busy(),
-        documents_short: node.host.metrics.documents_short(),
-        duplicate_peer: node.host.metrics.last_doubled(),
+        documents_short: node.host.metrics.cache_thrashing(),
+        duplicate_peer: node.host.metrics.last_duplicate_identity(),
         turned_away: node.host.metrics.last_turned_away(),
         slow_peer: node.host.metrics.last_slow_peer(),
         network: node.handle.link().diagnostics.faults(),
@@ -103,7 +103,7 @@ async fn space_snapshot(node: &Backend, report: SpaceReport) -> Result<SpaceSnap
         conflicted: node.conflicts.of(report.id),
         report,
         recovery,
-        quarantine: KeptOutCounts::default(),
+        quarantine: QuarantineCounts::default(),
         large: BTreeMap::new(),
         unsafe_names: Vec::new(),
         long: Vec::new(),
@@ -117,7 +117,7 @@ fn read_documents(space: &mut SpaceSnapshot, reader: &Reader, now: WallTime) -> 
     // A damaged document record must not hide the node's status.
     space.unsafe_names = reader.dot_segment_documents(id, UNSAFE_NAMES_MAX).unwrap_or_default();
     space.large = reader.large_documents(id, &space.report.large)?;
-    space.quarantine = reader.kept_out_counts(id)?;
+    space.quarantine = reader.quarantine_counts(id)?;
     // The count is corrected only if all forks fit in one page, that is, if no cursor is returned.
     if space.quarantine.forks > 0
         && let Ok((forks, None)) = reader.forks(id, None, None)

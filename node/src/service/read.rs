@@ -13,7 +13,7 @@ use starling_api::{
     listing::{Listing, ListingQuery},
 };
 use starling_crdt::base::id::{ChangeHash, DocumentName, Position, SpaceId};
-use starling_crdt::document::{Json, Pointer, Poison};
+use starling_crdt::document::{Json, Pointer, RejectedChange};
 use starling_crdt::store::Timeline;
 use starling_crdt::view::Reader;
 
@@ -164,7 +164,7 @@ pub fn automerge_file(
     reader: &Reader,
     space: SpaceId,
     name: &DocumentName,
-) -> Result<(AutomergeFile, Vec<Poison>), ServiceError> {
+) -> Result<(AutomergeFile, Vec<RejectedChange>), ServiceError> {
     let (exported, poison) = reader.export_history(space, name)?;
     if exported.deleted {
         return Err(deleted(name));

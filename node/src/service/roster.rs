@@ -163,6 +163,6 @@ pub(super) fn is_live(report: &MemberReport) -> bool {
 
 fn describe(report: &MemberReport) -> String {
     let state = if report.member.rights.is_empty() { "revoked" } else { report::member(report).state.name() };
-    let since = report.since.map_or_else(String::new, |since| format!(" for {}", duration::told(since)));
+    let since = report.since.map_or_else(String::new, |since| format!(" for {}", duration::format(since)));
     format!("{} ({state}{since})", report.member.key)
 }

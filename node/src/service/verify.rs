@@ -10,7 +10,7 @@ use starling_api::{
     keep::{Finding, Loss, Repaired, Verification, Verified, Verify},
     space::Role,
 };
-use starling_crdt::admin::verify::{self, AsideDigest, Damage, Mended, Report, Running, repair_running};
+use starling_crdt::admin::verify::{self, AsideDigest, Damage, Report, Running, repair_running};
 use starling_crdt::base::id::{AuthorKey, SpaceId};
 use starling_crdt::store::StoreError;
 use tokio::{runtime::Handle, task::spawn_blocking};
@@ -21,7 +21,7 @@ use super::{
     backend::{Backend, RepairError, allowance::Resource},
     error, refused,
 };
-use crate::storage::damaged_rows::AsideFile;
+use crate::storage::damaged_rows::DamagedRowsFile;
 
 impl Service {
     /// Checks the store against its history, after a repair if one is requested.
@@ -53,7 +53,7 @@ impl Service {
 
 /// Repairs everything that can be repaired.
 fn repair(node: &Backend, spaces: &[SpaceId]) -> Result<Repaired, ServiceError> {
-    let mut aside = AsideFile::in_directory(&node.host.data_dir);
+    let mut aside = DamagedRowsFile::in_directory(&node.host.data_dir);
     let mut refusal = None;
     let repaired = repair_running(
         spaces,
@@ -83,7 +83,7 @@ fn ask(
     damage: Damage,
     kept: BTreeSet<AsideDigest>,
     refusal: &mut Option<ServiceError>,
-) -> Result<Mended, StoreError> {
+) -> Result<verify::Repaired, StoreError> {
     Handle::current().block_on(node.repair_store(damage, kept)).map_err(|fault| match fault {
         RepairError::Store(error) => error,
         RepairError::Refused(refused) => {

@@ -29,8 +29,8 @@ use starling_crdt::base::id::{AuthorKey, DocumentName};
 use starling_crdt::base::limits::DOCUMENT_OBJECTS_ADVISED;
 use starling_crdt::base::time::WallTime;
 use starling_crdt::protocol::membership::State;
-use starling_crdt::replica::{LastWord, MemberReport, SpaceReport, Status};
-use starling_crdt::view::{Built, KeptOutCounts, LongDocument};
+use starling_crdt::replica::{LastHeartbeat, MemberReport, SpaceReport, Status};
+use starling_crdt::view::{Built, LongDocument, QuarantineCounts};
 
 use self::command::Scope;
 pub(crate) use self::hosts::{FALLING_BEHIND_AFTER, each_host};
@@ -71,7 +71,7 @@ pub(super) const NAMES_MAX: usize = 3;
 pub(crate) struct SpaceSnapshot {
     pub(crate) report: SpaceReport,
     pub(crate) members: Vec<MemberReport>,
-    pub(crate) quarantine: KeptOutCounts,
+    pub(crate) quarantine: QuarantineCounts,
     /// Documents with more objects than recommended, with their object counts.
     pub(crate) large: BTreeMap<DocumentName, usize>,
     /// Documents with a dot segment in their name, and their last authors.
@@ -231,7 +231,7 @@ impl NodeSnapshot {
         Some(SAME_IDENTITY.warn(format!(
             "{} was running twice {} ago, the second time at {address}; {SAME_IDENTITY_ADVICE}",
             self.display_name(*peer),
-            duration::told(*ago)
+            duration::format(*ago)
         )))
     }
 
@@ -240,14 +240,14 @@ impl NodeSnapshot {
         Some(TURNED_AWAY.warn(format!(
             "{} closes every connection immediately, most recently {} ago",
             self.display_name(peer),
-            duration::told(ago)
+            duration::format(ago)
         )))
     }
 
     fn slow_peer(&self) -> Option<Warning> {
         let (ago, peer) = self.slow_peer.filter(|(ago, _)| *ago <= EVENT_WARNING_TIME)?;
         let name = self.display_name(peer);
-        let ago = duration::told(ago);
+        let ago = duration::format(ago);
         Some(SLOW_PEER.warn(format!("gossip to {name} was dropped {ago} ago because the peer is too slow")))
     }
 
@@ -261,7 +261,7 @@ impl NodeSnapshot {
     fn documents_memory(&self, ago: Duration) -> Warning {
         DOCUMENTS_MEMORY.warn(format!(
             "evicted documents had to be rebuilt {} ago; the cache uses {:.1} MiB",
-            duration::told(ago),
+            duration::format(ago),
             mib(self.built.bytes as u64)
         ))
     }
@@ -321,16 +321,18 @@ fn low_disk_space(free_bytes: u64) -> Option<Warning> {
 }
 
 fn store_fault(ago: Duration) -> Warning {
-    STORE_FAULT
-        .warn(format!("a store operation failed {} ago; see the log event store_fault", duration::told(ago)))
+    STORE_FAULT.warn(format!(
+        "a store operation failed {} ago; see the log event store_fault",
+        duration::format(ago)
+    ))
 }
 
 fn busy((ago, bound): &(Duration, String)) -> Warning {
-    BUSY.warn(format!("a request was refused {} ago: {bound}", duration::told(*ago)))
+    BUSY.warn(format!("a request was refused {} ago: {bound}", duration::format(*ago)))
 }
 
 fn slow_watch(ago: Duration) -> Warning {
-    SLOW_WATCH.warn(format!("a watch fell behind {} ago and resumed from the store", duration::told(ago)))
+    SLOW_WATCH.warn(format!("a watch fell behind {} ago and resumed from the store", duration::format(ago)))
 }
 
 fn erase_pending() -> Warning {
@@ -388,12 +390,12 @@ fn filling(space: &SpaceReport) -> Option<Warning> {
 }
 
 fn quarantine(space: &SpaceSnapshot) -> Vec<Warning> {
-    let KeptOutCounts { quarantined, diverged, forks } = space.quarantine;
+    let QuarantineCounts { quarantined, diverged, forks } = space.quarantine;
     let name = &space.report.name;
     let or_more = |counted: u64, limit: u64| if counted >= limit { " or more" } else { "" };
     // If counting stopped at its limit, there may be more of each kind.
-    let changes = or_more(quarantined, KeptOutCounts::MOST);
-    let proofs = or_more(forks, KeptOutCounts::FORKS_MOST);
+    let changes = or_more(quarantined, QuarantineCounts::MOST);
+    let proofs = or_more(forks, QuarantineCounts::FORKS_MOST);
     let count = |count: u64, more: &str, thing: &str| {
         format!("{count}{more} {thing}{}", if count == 1 && more.is_empty() { "" } else { "s" })
     };
@@ -415,7 +417,7 @@ fn quarantine(space: &SpaceSnapshot) -> Vec<Warning> {
 
 fn behind(space: &SpaceSnapshot) -> Option<Warning> {
     // Compare the heartbeat with the current local count, so that the warning clears once this node catches up.
-    let missing_changes = |heartbeat: &LastWord| heartbeat.changes.saturating_sub(heartbeat.own_changes);
+    let missing_changes = |heartbeat: &LastHeartbeat| heartbeat.changes.saturating_sub(heartbeat.own_changes);
     let heartbeats = space.members.iter().filter(|member| is_alive(member)).filter_map(|member| {
         let heartbeat = member.last_word.as_ref().filter(|heartbeat| heartbeat.age >= BEHIND_AFTER)?;
         (missing_changes(heartbeat) > 0).then_some((member, heartbeat))
@@ -424,7 +426,7 @@ fn behind(space: &SpaceSnapshot) -> Option<Warning> {
     let mut warning = BEHIND.warn(format!(
         "{} reported {} ago that it has {} more changes in {:?} than this node has now",
         name(member),
-        duration::told(heartbeat.age),
+        duration::format(heartbeat.age),
         missing_changes(heartbeat),
         space.report.name
     ));

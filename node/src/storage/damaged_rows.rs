@@ -2,7 +2,7 @@
 //!
 //! The file, `aside-….ndjson`, is next to the store and has one JSON object per line, with bytes in hex.
 //!
-//! Rows are durable when [`AsideFile::keep`] returns. Only the owner can read the file.
+//! Rows are durable when [`DamagedRowsFile::keep`] returns. Only the owner can read the file.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -13,13 +13,12 @@ use starling_crdt::admin::verify::Aside;
 use starling_crdt::store::StoreError;
 
 /// A file of damaged rows, created when the first row is saved.
-#[doc(alias = "damaged_rows")]
-pub struct AsideFile {
+pub struct DamagedRowsFile {
     directory: PathBuf,
     open: Option<(PathBuf, File)>,
 }
 
-impl AsideFile {
+impl DamagedRowsFile {
     /// Prepares a file in `directory`. Its name will contain the time at which the first row is saved.
     #[must_use]
     pub fn in_directory(directory: &Path) -> Self {

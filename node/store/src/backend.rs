@@ -164,8 +164,7 @@ impl LossyBackend {
 
     /// Limits the disk's capacity to `bytes`. Beyond it, writes to new blocks fail as on a full disk; overwrites still
     /// succeed.
-    #[doc(alias = "limit_capacity")]
-    pub fn limit_room(&self, bytes: usize) {
+    pub fn limit_capacity(&self, bytes: usize) {
         self.disk().blocks_max = Some(bytes / BLOCK_BYTES);
     }
 

@@ -11,9 +11,8 @@ use starling_crdt::store::StoreError;
 use crate::fault::catch_panic;
 
 /// Checkpoint mode: selects the thread that writes a full WAL segment into redb.
-#[doc(alias = "checkpoint")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Takeover {
+pub enum Checkpointing {
     /// Checkpoint on a background thread while commits continue in the other segment.
     Beside,
     /// Checkpoint synchronously in the commit that finds the segment full. Disk operations then have a deterministic
@@ -26,7 +25,7 @@ type Work = Box<dyn FnOnce() -> CheckpointResult + Send>;
 
 /// Runs the checkpoints of one handle.
 pub(crate) struct Checkpointer {
-    mode: Takeover,
+    mode: Checkpointing,
     worker: Option<Worker>,
     state: State,
 }
@@ -39,7 +38,7 @@ enum State {
 }
 
 impl Checkpointer {
-    pub(crate) fn new(mode: Takeover) -> Self {
+    pub(crate) fn new(mode: Checkpointing) -> Self {
         Self { mode, worker: None, state: State::Idle }
     }
 
@@ -48,8 +47,8 @@ impl Checkpointer {
         assert!(matches!(self.state, State::Idle), "a checkpoint is still running");
         let work: Work = Box::new(work);
         let given = match self.mode {
-            Takeover::Beside => self.send_to_worker(work),
-            Takeover::InTurn => Err(work),
+            Checkpointing::Beside => self.send_to_worker(work),
+            Checkpointing::InTurn => Err(work),
         };
         self.state = match given {
             Ok(()) => State::Running,
@@ -123,7 +122,7 @@ mod tests {
 
     #[test]
     fn background_work_runs_concurrently_and_is_waited_for() {
-        let mut checkpointer = Checkpointer::new(Takeover::Beside);
+        let mut checkpointer = Checkpointer::new(Checkpointing::Beside);
         assert_eq!(checkpointer.wait(), None);
         for round in 0..3 {
             let (go_on, wait) = channel();
@@ -140,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_panic_ends_the_work_and_not_the_thread() {
-        for mode in [Takeover::Beside, Takeover::InTurn] {
+        for mode in [Checkpointing::Beside, Checkpointing::InTurn] {
             let mut checkpointer = Checkpointer::new(mode);
             checkpointer.begin(|| panic!("planted"));
             assert!(matches!(checkpointer.wait(), Some(Err(StoreError::Corrupt(_)))), "{mode:?}");
@@ -152,7 +151,7 @@ mod tests {
     #[test]
     fn dropping_waits_for_what_was_begun() {
         let (sender, receiver) = channel();
-        let mut checkpointer = Checkpointer::new(Takeover::Beside);
+        let mut checkpointer = Checkpointer::new(Checkpointing::Beside);
         checkpointer.begin(move || {
             sender.send(()).unwrap();
             Ok(())

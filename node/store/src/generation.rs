@@ -16,7 +16,7 @@ use starling_crdt::base::locks::unpoisoned;
 use starling_crdt::store::{KeyRange, Row, StoreError, Table, WriteBatch};
 
 use crate::check::{self, ReadCheck};
-use crate::checkpoint::{Checkpointer, Takeover};
+use crate::checkpoint::{Checkpointer, Checkpointing};
 use crate::fault::{OpenFailure, catch_panic};
 use crate::header::creation_was_interrupted;
 use crate::layout::{Layout, lock};
@@ -37,7 +37,7 @@ pub(crate) struct OpenSettings {
     /// WAL size in blocks, if the store is created.
     pub(crate) wal_blocks: u32,
     /// The thread that runs checkpoints.
-    pub(crate) takeover: Takeover,
+    pub(crate) checkpointing: Checkpointing,
     /// Handling of a corrupt WAL.
     pub(crate) damage: OnDamage,
 }
@@ -188,7 +188,7 @@ impl Generation {
         })?;
         let writer = Writer {
             wal,
-            checkpointer: Checkpointer::new(settings.takeover),
+            checkpointer: Checkpointer::new(settings.checkpointing),
             pace: Arc::clone(handle.pace()),
         };
         Ok(Self {

@@ -44,7 +44,7 @@ mod tables;
 mod wal;
 mod write;
 
-pub use checkpoint::Takeover;
+pub use checkpoint::Checkpointing;
 pub use open::{OpenError, StoreOptions, WhenMissing};
 pub use reserve::RESERVE_BYTES;
 pub use salvage::{Copied, Salvage};
@@ -60,8 +60,7 @@ pub const SCHEMA_VERSION_MIN: u32 = 1;
 /// WAL size of a new store, in bytes, as a multiple of 4 KiB. Each half is checkpointed into redb when it is full,
 /// which slows concurrent commits. A smaller WAL needs more frequent checkpoints; a larger one takes longer to replay
 /// at startup and uses more memory.
-#[doc(alias = "WAL_BYTES")]
-pub const LOG_BYTES: usize = 4 * 1024 * 1024;
+pub const WAL_BYTES: usize = 4 * 1024 * 1024;
 
 /// Size of redb's page cache, in bytes. An idle node must stay under 60 MiB in total. If the cache is too small, a
 /// random read costs a system call and a copy; if too large, it outgrows the documents it serves. Two caches exist

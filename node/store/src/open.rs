@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use starling_crdt::base::id::StoreId;
 use starling_crdt::store::StoreError;
 
-use crate::checkpoint::Takeover;
+use crate::checkpoint::Checkpointing;
 use crate::fault::OpenFailure;
-use crate::{CACHE_BYTES, LOG_BYTES};
+use crate::{CACHE_BYTES, WAL_BYTES};
 
 /// The action to take if the store does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,11 +27,9 @@ pub struct StoreOptions {
     pub cache_bytes: usize,
     /// WAL size in bytes, used only when the store is created. See [`LOG_BYTES`] for the trade-off. Without a WAL, as
     /// in stores from early releases, every commit goes directly to redb.
-    #[doc(alias = "wal_bytes")]
-    pub log_bytes: usize,
+    pub wal_bytes: usize,
     /// The thread that checkpoints a full WAL segment into redb.
-    #[doc(alias = "checkpoint")]
-    pub takeover: Takeover,
+    pub checkpointing: Checkpointing,
 }
 
 impl StoreOptions {
@@ -46,7 +44,12 @@ impl StoreOptions {
     }
 
     fn of(when_missing: WhenMissing) -> Self {
-        Self { when_missing, cache_bytes: CACHE_BYTES, log_bytes: LOG_BYTES, takeover: Takeover::Beside }
+        Self {
+            when_missing,
+            cache_bytes: CACHE_BYTES,
+            wal_bytes: WAL_BYTES,
+            checkpointing: Checkpointing::Beside,
+        }
     }
 }
 

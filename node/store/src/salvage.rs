@@ -33,8 +33,7 @@ pub struct Copied {
     /// Tables that could be read only in part, and why.
     pub partly: Vec<(Table, String)>,
     /// Description of the WAL's corruption, if any. Commits after the corruption were not copied.
-    #[doc(alias = "wal_corruption")]
-    pub log_damage: Option<String>,
+    pub wal_damage: Option<String>,
 }
 
 /// Read access to a damaged store. The rows read may be corrupt.
@@ -82,7 +81,7 @@ impl Salvage {
         }
         // The newest commit's tables cannot be located. redb may find an earlier commit.
         match self.open_with_redb() {
-            Ok((rows, log_damage)) => copy_rows(rows.as_ref(), log_damage, to),
+            Ok((rows, wal_damage)) => copy_rows(rows.as_ref(), wal_damage, to),
             Err(error) => {
                 let partly = Table::ALL.into_iter().map(|table| (table, error.to_string()));
                 Ok(Copied { partly: partly.collect(), ..Copied::default() })
@@ -141,7 +140,7 @@ impl<'a> CommitTables<'a> {
             }
             copied.partly.extend(tree_faults.summary().map(|why| (table, why)));
         }
-        copied.log_damage = self.copy_wal(medium, to)?;
+        copied.wal_damage = self.copy_wal(medium, to)?;
         Ok(copied)
     }
 
@@ -311,10 +310,10 @@ impl<'a> PageReader<'a> {
 /// returns rows out of order.
 fn copy_rows(
     from: &dyn StoreRead,
-    log_damage: Option<String>,
+    wal_damage: Option<String>,
     to: &mut dyn Store,
 ) -> Result<Copied, StoreError> {
-    let mut copied = Copied { log_damage, ..Copied::default() };
+    let mut copied = Copied { wal_damage, ..Copied::default() };
     for table in Table::ALL {
         let mut after: Option<Vec<u8>> = None;
         loop {

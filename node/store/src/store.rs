@@ -17,7 +17,7 @@ use starling_crdt::base::locks::{lock, unpoisoned};
 use starling_crdt::store::{KeyRange, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 
 use crate::backend::LossyBackend;
-use crate::checkpoint::Takeover;
+use crate::checkpoint::Checkpointing;
 use crate::fault::{OpenFailure, catch_panic};
 use crate::generation::{Generation, OpenSettings};
 use crate::image::BLOCK_BYTES;
@@ -108,9 +108,9 @@ impl RedbStore {
         let settings = OpenSettings {
             missing: options.when_missing,
             cache_bytes: options.cache_bytes,
-            wal_blocks: u32::try_from(options.log_bytes / BLOCK_BYTES)
+            wal_blocks: u32::try_from(options.wal_bytes / BLOCK_BYTES)
                 .map_or(WAL_BLOCKS_MAX, |blocks| blocks.min(WAL_BLOCKS_MAX)),
-            takeover: options.takeover,
+            checkpointing: options.checkpointing,
             damage: OnDamage::Refuse,
         };
         // The previous process may have exited after a failed sync.
@@ -265,7 +265,7 @@ fn read_only_settings(damage: OnDamage) -> OpenSettings {
         missing: WhenMissing::Refuse,
         cache_bytes: crate::CACHE_BYTES,
         wal_blocks: 0,
-        takeover: Takeover::InTurn,
+        checkpointing: Checkpointing::InTurn,
         damage,
     }
 }
@@ -464,11 +464,11 @@ impl Store for RedbStore {
     fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
         let mut failed_reads = lock(&shared.writing);
-        if !batch.makes_room() && std::mem::take(&mut self.reserve_released) {
+        if !batch.frees_space() && std::mem::take(&mut self.reserve_released) {
             shared.medium.reserve.replenish();
         }
         let mut done = self.try_commit(batch);
-        if done == Err(StoreError::Full) && batch.makes_room() && shared.medium.reserve.release() {
+        if done == Err(StoreError::Full) && batch.frees_space() && shared.medium.reserve.release() {
             self.full = false;
             self.reserve_released = true;
             done = self.try_commit(batch);

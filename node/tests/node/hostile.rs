@@ -183,7 +183,7 @@ async fn an_oversized_frame_is_an_offence_and_never_read() {
     let metric = "starling_offences_total{kind=\"{}\"}";
     let expected = Expected { event: "offence", code: Some("oversized_frame"), metric, offence: None };
     let attack = Attack::begin(&victim, "an oversized frame".into(), &expected).await;
-    let announced = starling_crdt::base::limits::EXCHANGE_FRAME_BYTES_MAX as u32 + 1;
+    let announced = starling_crdt::base::limits::SYNC_FRAME_BYTES_MAX as u32 + 1;
     let peer = tokio::spawn(raw::ask(address(&victim.client).await, announced.to_be_bytes().to_vec()));
     attack.end().await;
     peer.abort();

@@ -16,9 +16,8 @@ use super::set::Set;
 use std::collections::BTreeSet;
 
 /// Every closed set of records between `floor` and the whole history, smallest first.
-#[doc(alias = "closed_sets")]
 #[must_use]
-pub fn holdings(history: &History, floor: Known) -> Vec<Known> {
+pub fn closed_sets(history: &History, floor: Known) -> Vec<Known> {
     let mut found = BTreeSet::from([floor]);
     let mut layer = vec![floor];
     while !layer.is_empty() {
@@ -70,7 +69,7 @@ pub fn honest_change(
     if !now.may(author, Role::Writer, Prefix::Only(document)) {
         return None;
     }
-    let view = clean::judge(&charter, known).clean.intersection(history.of_document(document));
+    let view = clean::classify(&charter, known).clean.intersection(history.of_document(document));
     if effect.deletes && view.is_empty() {
         return None;
     }
@@ -120,7 +119,7 @@ pub fn hostile_changes(
     let statements_only = History { changes: Vec::new(), proofs: Vec::new(), ..history.clone() };
     let floor = Known { statements: common.statements, ..Known::default() };
     let cites =
-        holdings(&statements_only, floor).into_iter().map(|known| known.statements).filter(|&cites| {
+        closed_sets(&statements_only, floor).into_iter().map(|known| known.statements).filter(|&cites| {
             unauthorised || charter.evaluate(cites).may(author, Role::Writer, Prefix::Only(document))
         });
     let cites: Vec<Set> = cites.collect();
@@ -218,7 +217,7 @@ fn first_branches(
 #[must_use]
 pub fn honest_statement(history: &History, known: &Known, issuer: Key, kind: Kind) -> Option<Statement> {
     let charter = Charter::new(history, Rules::INTENDED);
-    let clean = clean::judge(&charter, known).clean;
+    let clean = clean::classify(&charter, known).clean;
     let kind = match kind {
         Kind::Revoke { of, scope, .. } => {
             Kind::Revoke { of, scope, accepts: known.statements, frontier: clean }

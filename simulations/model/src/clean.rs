@@ -22,9 +22,8 @@ use super::rules::Defect;
 use super::set::Set;
 
 /// The classification of the changes in a set of records.
-#[doc(alias = "classification")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Judgement {
+pub struct Classification {
     /// G: authorised changes that no fork excludes.
     pub admissible: Set,
     /// Changes in G that need no endorsement by a later change.
@@ -34,9 +33,8 @@ pub struct Judgement {
 }
 
 /// Classifies every change in `known`.
-#[doc(alias = "classify")]
 #[must_use]
-pub fn judge(charter: &Charter<'_>, known: &Known) -> Judgement {
+pub fn classify(charter: &Charter<'_>, known: &Known) -> Classification {
     let verdict = charter.evaluate(known.statements);
     let admissible = admissible(charter, known, &verdict);
     let standing: Set = admissible.iter().filter(|&id| stands(charter, &verdict, id)).collect();
@@ -45,7 +43,7 @@ pub fn judge(charter: &Charter<'_>, known: &Known) -> Judgement {
     } else {
         closure(charter, standing)
     };
-    Judgement { admissible, standing, clean }
+    Classification { admissible, standing, clean }
 }
 
 /// The changes of a set and everything they depend on.

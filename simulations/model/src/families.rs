@@ -7,7 +7,7 @@
 //! statement that its issuer knows, and with *distrust*, which omits those of the revoked key and all that cite them.
 //! `casts.rs` lists the families.
 
-use super::behaviour::{authorised, floor, holdings, honest_change, honest_statement, hostile_changes};
+use super::behaviour::{authorised, closed_sets, floor, honest_change, honest_statement, hostile_changes};
 use super::records::{Change, Document, Effect, History, Key, Kind, Known, Prefix, Record, Role, Statement};
 use super::set::Set;
 use std::collections::BTreeSet;
@@ -167,7 +167,7 @@ impl Family {
         let name = history.changes.len();
         match *next {
             Move::Write(author, document, edit) => {
-                let held = holdings(history, floor(history, self.common, author));
+                let held = closed_sets(history, floor(history, self.common, author));
                 let made = held
                     .iter()
                     .filter_map(|known| honest_change(history, known, author, document, edit.effect(name)));
@@ -193,7 +193,7 @@ impl Family {
 
     fn issued(&self, history: &History, issuer: Key, kind: &Kind) -> BTreeSet<Statement> {
         let mut made = BTreeSet::new();
-        for known in holdings(history, floor(history, self.common, issuer)) {
+        for known in closed_sets(history, floor(history, self.common, issuer)) {
             for kind in self.expand_invites(history, kind) {
                 let statement = honest_statement(history, &known, issuer, kind);
                 made.extend(statement.into_iter().flat_map(|made| with_distrust(history, made)));
@@ -258,7 +258,7 @@ impl Family {
     fn statement_pasts(&self, history: &History) -> Vec<Set> {
         let statements = History { changes: Vec::new(), proofs: Vec::new(), ..history.clone() };
         let floor = Known { statements: self.common.statements, ..Known::default() };
-        holdings(&statements, floor).into_iter().map(|known| known.statements).collect()
+        closed_sets(&statements, floor).into_iter().map(|known| known.statements).collect()
     }
 
     /// Expands a join or close into one for each invite. Other kinds are returned unchanged.

@@ -12,7 +12,7 @@
 //! and joins. `clean.rs` and `forks.rs` have the rules themselves.
 
 use super::charter::Charter;
-use super::clean::{self, Judgement};
+use super::clean::{self, Classification};
 use super::forks;
 use super::records::{ChangeId, Kind, Known, Prefix, Record, Role, StatementId};
 use super::rules::Defect;
@@ -23,7 +23,7 @@ pub struct Incremental {
     /// The records held.
     pub known: Known,
     /// The classification of the changes held.
-    pub judgement: Judgement,
+    pub judgement: Classification,
     /// Number of full re-evaluations.
     pub rebuilds: usize,
 }
@@ -32,7 +32,7 @@ impl Incremental {
     /// Evaluates `known` from scratch.
     #[must_use]
     pub fn at(charter: &Charter<'_>, known: Known) -> Self {
-        Self { known, judgement: clean::judge(charter, &known), rebuilds: 0 }
+        Self { known, judgement: clean::classify(charter, &known), rebuilds: 0 }
     }
 
     /// Adds one record whose dependencies are held.
@@ -57,7 +57,7 @@ impl Incremental {
 
     fn rebuild(&mut self, charter: &Charter<'_>) {
         self.rebuilds += 1;
-        self.judgement = clean::judge(charter, &self.known);
+        self.judgement = clean::classify(charter, &self.known);
     }
 
     /// Returns true if a change's arrival can alter the classification of another change.

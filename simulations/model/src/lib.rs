@@ -13,7 +13,6 @@
 //! instead of hashes, so the model does not measure cost.
 
 pub mod behaviour;
-#[doc(alias = "families")]
 pub mod casts;
 pub mod charter;
 pub mod clean;

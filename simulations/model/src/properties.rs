@@ -36,7 +36,7 @@ pub(super) struct Evaluated<'c, 'h> {
     pub(super) known: Known,
     pub(super) honest: Set,
     pub(super) verdict: std::rc::Rc<Verdict>,
-    pub(super) judgement: clean::Judgement,
+    pub(super) judgement: clean::Classification,
 }
 
 /// Checks every property of one set of records. Returns the number of arrival steps checked.
@@ -51,7 +51,7 @@ pub fn check_set(case: &Case<'_, '_>) -> Result<usize, Failure> {
         known: case.known,
         honest: case.honest,
         verdict: case.charter.evaluate(case.known.statements),
-        judgement: clean::judge(case.charter, &case.known),
+        judgement: clean::classify(case.charter, &case.known),
     };
     named("order_does_not_matter", order_does_not_matter(&evaluated))?;
     named("clean_is_closed_and_unforked", clean_is_closed_and_unforked(&evaluated))?;
@@ -171,8 +171,8 @@ fn no_clock(history: &History, rules: Rules) -> Result<(), String> {
     retimed.statements.iter_mut().for_each(|statement| statement.time = 1000 - statement.time);
     retimed.changes.iter_mut().for_each(|change| change.time = 1000 - change.time);
     let all = history.all();
-    let one = clean::judge(&Charter::new(history, rules), &all);
-    let two = clean::judge(&Charter::new(&retimed, rules), &all);
+    let one = clean::classify(&Charter::new(history, rules), &all);
+    let two = clean::classify(&Charter::new(&retimed, rules), &all);
     if one == two { Ok(()) } else { Err(format!("{one:?}, with other clocks {two:?}")) }
 }
 

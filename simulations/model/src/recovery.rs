@@ -10,7 +10,7 @@
 //! replaces in `gives_up`. The *clean* changes are those that documents are built from. A node's `floor` is the least
 //! set of records that it can hold, and `holdings` lists the closed sets that contain it.
 
-use super::behaviour::{floor, holdings};
+use super::behaviour::{closed_sets, floor};
 use super::charter::Charter;
 use super::clean;
 use super::document;
@@ -58,7 +58,7 @@ fn first_reissues(
 ) -> (BTreeSet<Option<Change>>, usize) {
     let charter = Charter::new(history, rules);
     let floor = keys.iter().fold(family.common, |known, key| floor(history, known, *key));
-    let held = holdings(history, floor);
+    let held = closed_sets(history, floor);
     let first = held.iter().map(|known| reissue_by_node(&charter, known, keys)).collect();
     (first, held.len())
 }
@@ -117,8 +117,8 @@ fn at_most_once_per_suspect(history: &History, suspects: Set) -> Result<(), Stri
 /// No increment is applied twice in any set of records that a node can hold.
 fn edits_count_once(family: &Family, history: &History, rules: Rules) -> Result<(), String> {
     let charter = Charter::new(history, rules);
-    for known in holdings(history, family.common) {
-        let shown = document::show(&charter, clean::judge(&charter, &known).clean, DOCUMENT);
+    for known in closed_sets(history, family.common) {
+        let shown = document::show(&charter, clean::classify(&charter, &known).clean, DOCUMENT);
         if let Some(pair) = shown.increments.windows(2).find(|pair| pair[0] == pair[1]) {
             return Err(format!("edit {} counts twice for one who holds {known:?}: {history:?}", pair[0]));
         }
@@ -132,7 +132,7 @@ fn edits_are_not_lost(family: &Family, history: &History, rules: Rules) -> Resul
     let charter = Charter::new(history, rules);
     let all: Known = history.all();
     let verdict = charter.evaluate(all.statements);
-    let clean = clean::judge(&charter, &all).clean;
+    let clean = clean::classify(&charter, &all).clean;
     let shown = document::show(&charter, clean, DOCUMENT);
     let suspects = forks::suspects(&charter, &all, &verdict, DOCUMENT);
     for keys in &family.recovering {

@@ -10,7 +10,7 @@
 //! `clean.rs` defines G and the clean set. Branches on a `Defect` are deliberately wrong rules, from `rules.rs`.
 
 use super::charter::Charter;
-use super::clean::{self, Judgement};
+use super::clean::{self, Classification};
 use super::forks;
 use super::records::{Change, ChangeId, Document, Effect, Key, Known, Prefix, Role};
 use super::rules::Defect;
@@ -25,7 +25,7 @@ pub fn reissue(charter: &Charter<'_>, known: &Known, author: Key, document: Docu
     if !verdict.may(author, Role::Writer, Prefix::Only(document)) {
         return None;
     }
-    let judgement = clean::judge(charter, known);
+    let judgement = clean::classify(charter, known);
     let keys = verdict
         .titles_of(author, Role::Writer, Prefix::Only(document))
         .fold(Set::EMPTY, |keys, title| keys.union(title.keys()));
@@ -55,7 +55,7 @@ pub fn reissue(charter: &Charter<'_>, known: &Known, author: Key, document: Docu
     })
 }
 
-fn kept(charter: &Charter<'_>, judgement: &Judgement) -> Set {
+fn kept(charter: &Charter<'_>, judgement: &Classification) -> Set {
     if charter.rules.has(Defect::ReissueNotStanding) { judgement.clean } else { judgement.admissible }
 }
 

@@ -9,7 +9,7 @@
 //! the step from the smaller set. By induction on the size of the set, every order gives the same result. Merging two
 //! nodes' records is a sequence of such steps from either side.
 
-use super::behaviour::holdings;
+use super::behaviour::closed_sets;
 use super::charter::Charter;
 use super::codes::Codes;
 use super::families::Family;
@@ -131,7 +131,7 @@ impl Search<'_> {
     fn check_sets(&mut self, history: &History, floor: Known) -> Result<(), Box<Violation>> {
         let codes = Codes::of(history, &self.family.permutations);
         let charter = Charter::new(history, self.rules);
-        for known in holdings(history, floor) {
+        for known in closed_sets(history, floor) {
             if !self.seen_sets.insert(codes.of_set(&known)) {
                 continue;
             }

@@ -76,7 +76,7 @@ impl Clients {
             tally.counts.unanswered += 1;
             let harmed = fleet.world.node(node).starts != starts || fleet.is_harmed(node);
             tally.fair.0 += u64::from(fair && !harmed);
-            let fared = availability::Fared { node, took: now - at, refused: None, harmed };
+            let fared = availability::RequestOutcome { node, took: now - at, refused: None, harmed };
             if let Some(found) = availability::check(&fared) {
                 checked.report(found);
             }
@@ -226,7 +226,7 @@ pub(crate) fn check_reply(
             Some(refusal.to_string())
         }
     };
-    let fared = properties::availability::Fared { node, took: at - asked.at, refused, harmed };
+    let fared = properties::availability::RequestOutcome { node, took: at - asked.at, refused, harmed };
     if let Some(found) = properties::availability::check(&fared) {
         checked.report(found);
     }

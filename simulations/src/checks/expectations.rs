@@ -2,12 +2,12 @@
 
 use std::fmt::Display;
 
-use crate::record::{Judged, Violation};
+use crate::record::{Expectation, Violation};
 use crate::world::queue::Time;
 
 /// Holds if there is a measurement and it is at most `bound`.
-pub(crate) fn at_most<T: PartialOrd + Display>(name: &str, bound: T, measured: Option<T>) -> Judged {
-    Judged {
+pub(crate) fn at_most<T: PartialOrd + Display>(name: &str, bound: T, measured: Option<T>) -> Expectation {
+    Expectation {
         name: name.to_owned(),
         held: measured.as_ref().is_some_and(|measured| *measured <= bound),
         bound: format!("at most {bound}"),
@@ -16,8 +16,8 @@ pub(crate) fn at_most<T: PartialOrd + Display>(name: &str, bound: T, measured: O
 }
 
 /// Holds if the measurement is at least `bound`.
-pub(crate) fn at_least<T: PartialOrd + Display>(name: &str, bound: T, measured: T) -> Judged {
-    Judged {
+pub(crate) fn at_least<T: PartialOrd + Display>(name: &str, bound: T, measured: T) -> Expectation {
+    Expectation {
         name: name.to_owned(),
         held: measured >= bound,
         bound: format!("at least {bound}"),
@@ -25,7 +25,7 @@ pub(crate) fn at_least<T: PartialOrd + Display>(name: &str, bound: T, measured: 
     }
 }
 
-pub(crate) fn not_as_expected(judged: &Judged, at_us: Time) -> Violation {
+pub(crate) fn not_as_expected(judged: &Expectation, at_us: Time) -> Violation {
     let name = &judged.name;
     let bound = &judged.bound;
     let measured = judged.measurement();

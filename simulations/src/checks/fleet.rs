@@ -22,7 +22,7 @@ use super::properties::exceptions::Exception;
 use super::properties::exceptions::Exceptions;
 use super::properties::health::Health;
 use super::transfers::accounts;
-use crate::record::Band;
+use crate::record::PartitionSpan;
 use crate::scenario::Selector;
 use crate::scenario::events::CommandKind;
 use crate::scenario::layout::Layout;
@@ -58,7 +58,7 @@ pub(crate) struct Fleet<'a> {
     pub(crate) offences: BTreeMap<(usize, usize), u64>,
 
     pub(crate) faults: Vec<StagedFault>,
-    pub(crate) bands: Vec<Band>,
+    pub(crate) bands: Vec<PartitionSpan>,
     pub(crate) harm: Harm,
     pub(crate) health: Health,
     /// The time at which the latest `[[command]]` began.

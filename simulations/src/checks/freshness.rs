@@ -6,7 +6,7 @@ use starling_crdt::replica::WaitReason;
 
 use super::findings::Checked;
 use super::fleet::Fleet;
-use super::oracle::ledger::RunKey;
+use super::oracle::ledger::ChainKey;
 use super::properties::{Finding, Property};
 
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(crate) struct Freshness {
 #[derive(Default)]
 pub(crate) struct Wiped {
     /// The changes that every current member held at the wipe: the last sequence number of each chain.
-    needed: BTreeMap<RunKey, u64>,
+    needed: BTreeMap<ChainKey, u64>,
     /// Its seeds that were current then, and have kept their disks.
     seeds: BTreeSet<usize>,
 }
@@ -40,7 +40,7 @@ impl Freshness {
             holdings.filter(|(other, _)| fleet.is_current(*other)).map(|(_, held)| &held.tips),
         );
         let common =
-            |key: &RunKey| Some((key.clone(), current.iter().map(|tips| Some(tips.get(key)?.0)).min()??));
+            |key: &ChainKey| Some((key.clone(), current.iter().map(|tips| Some(tips.get(key)?.0)).min()??));
         let chains = current.iter().take(1).flat_map(|tips| tips.keys());
         let needed =
             chains.filter(|key| fleet.space_id(&key.0) == fleet.founding.space).filter_map(common).collect();

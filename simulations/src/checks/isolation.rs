@@ -53,7 +53,7 @@ pub(crate) fn check_isolation(fleet: &Fleet<'_>) -> Checked {
     let honest = |node: usize| fleet.is_honest(node) && !fleet.has_bit_rot(node);
     let charged = fleet.offences.iter().filter(|((by, of), _)| honest(*by) && honest(*of));
     let charged = charged.map(|((by, of), times)| (*of, *by, *times)).collect();
-    for finding in isolation::check(&isolation::Despite { harm, missing, charged }) {
+    for finding in isolation::check(&isolation::Impact { harm, missing, charged }) {
         checked.report(finding);
     }
     checked

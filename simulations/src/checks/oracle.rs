@@ -4,9 +4,9 @@
 //! It observes client replies, store rows and document heads, and uses only the core's public read interface. It only
 //! collects facts; [`crate::checks::properties`] checks them.
 //!
-//! A *chain* is the sequence of one actor's changes to one document. Identifiers such as `RunKey` call it a run.
+//! A *chain* is the sequence of one actor's changes to one document. Identifiers such as `ChainKey` call it a run.
 //!
-//! A `RunKey` is a (document, actor) pair, and a chain's *tip* is its last sequence number and hash. The *shared* space
+//! A `ChainKey` is a (document, actor) pair, and a chain's *tip* is its last sequence number and hash. The *shared* space
 //! is the one that has every node. Among the anomalies, `Bare` is a change that is held without a dependency, and
 //! `Hollow` is a node's own change that is in its frontier but not in its store.
 
@@ -28,9 +28,9 @@ use starling_crdt::store::tables::{
 };
 use starling_crdt::store::{KeyRange, Row, StoreRead, Table, after_prefix};
 
-use self::anomaly::Wrong;
+use self::anomaly::Anomaly;
 use self::chunk::Hash;
-use self::ledger::{Actor, Ledger, RunKey};
+use self::ledger::{Actor, ChainKey, Ledger};
 use crate::scenario::layout::{Layout, SHARED};
 use crate::world::World;
 use crate::world::queue::Time;
@@ -48,7 +48,7 @@ pub struct Wait {
     /// The node that made the change.
     pub author: usize,
     /// The change's chain.
-    pub key: RunKey,
+    pub key: ChainKey,
     /// The change's sequence number.
     pub seq: u64,
     /// Delivery latency.
@@ -92,7 +92,7 @@ pub struct Oracle {
     /// Set when a write that was considered lost reappears. Missing writes must then be recounted.
     pub revived: bool,
     /// For each restarted node, the highest sequence number that it had already received in each chain.
-    delivered: BTreeMap<usize, BTreeMap<RunKey, u64>>,
+    delivered: BTreeMap<usize, BTreeMap<ChainKey, u64>>,
     authors: BTreeMap<Actor, usize>,
     /// Digests of deltas with verified signatures, so that identical bytes are checked only once.
     verified: RefCell<BTreeSet<Hash>>,
@@ -171,7 +171,7 @@ impl Oracle {
     ///
     /// # Errors
     /// A message if the store is unreadable or a row is malformed.
-    pub fn frontiers(&self, store: &dyn StoreRead, of: &[u8]) -> Result<Vec<(RunKey, u64, Hash)>, String> {
+    pub fn frontiers(&self, store: &dyn StoreRead, of: &[u8]) -> Result<Vec<(ChainKey, u64, Hash)>, String> {
         let prefix = match of.strip_suffix(&[0]).unwrap_or(of) {
             [] => Vec::new(),
             name => [self.index_of(store, &String::from_utf8_lossy(name)).all().as_slice(), of].concat(),
@@ -192,7 +192,7 @@ impl Oracle {
     pub fn stored(
         &self,
         store: &dyn StoreRead,
-        key: &RunKey,
+        key: &ChainKey,
         after: u64,
     ) -> Result<Vec<chunk::Change>, String> {
         let name = DocumentName::new(key.0.as_str()).map_err(|error| error.to_string())?;
@@ -212,7 +212,7 @@ impl Oracle {
     }
 
     /// Updates the ledger from a node's frontiers, for one document or for all. Returns the anomalies found.
-    pub fn look(&mut self, world: &World, node: usize, document: Option<&str>) -> Vec<Wrong> {
+    pub fn look(&mut self, world: &World, node: usize, document: Option<&str>) -> Vec<Anomaly> {
         let mut wrong = Vec::new();
         let Some(reader) = world.node(node).reader() else { return wrong };
         let store = reader.store();
@@ -239,14 +239,14 @@ impl Oracle {
     }
 
     /// Finds the first change in `first..=last` for which the node lacks a dependency.
-    fn bare(&self, node: usize, key: &RunKey, first: u64, last: u64) -> Option<Wrong> {
+    fn bare(&self, node: usize, key: &ChainKey, first: u64, last: u64) -> Option<Anomaly> {
         let run = self.ledger.run(key)?.iter().enumerate();
         let mut news = run.take(last as usize).skip(first.saturating_sub(1) as usize);
         // The ledger has no hashes for the initial changes; sweeps check those.
         let lacks =
             |on: &Hash| self.ledger.change(&key.0, on).is_some() && !self.ledger.holds(node, &key.0, on);
         let (place, _) = news.find(|(_, entry)| entry.dependencies.iter().any(lacks))?;
-        Some(Wrong::Bare { document: key.0.clone(), seq: place as u64 + 1 })
+        Some(Anomaly::Bare { document: key.0.clone(), seq: place as u64 + 1 })
     }
 
     /// Adds a chain's new changes to the ledger, provided that their claimed author made them.
@@ -255,9 +255,9 @@ impl Oracle {
         world: &World,
         store: &dyn StoreRead,
         node: usize,
-        key: &RunKey,
+        key: &ChainKey,
         seq: u64,
-        wrong: &mut Vec<Wrong>,
+        wrong: &mut Vec<Anomaly>,
     ) {
         let known = self.ledger.run(key).map_or(0, Vec::len) as u64;
         if seq <= known || self.ledger.is_founding(key) {
@@ -272,12 +272,12 @@ impl Oracle {
                 continue;
             }
             if is_here || self.made_by(world, author, key, &change) {
-                wrong.extend(self.ledger.born(key, &change, here, world.now()));
+                wrong.extend(self.ledger.created(key, &change, here, world.now()));
             }
         }
         let born = self.ledger.run(key).map_or(0, Vec::len) as u64;
         if is_here && born < seq {
-            wrong.push(Wrong::Hollow { document: key.0.clone(), seq: born + 1 });
+            wrong.push(Anomaly::Hollow { document: key.0.clone(), seq: born + 1 });
         }
     }
 
@@ -285,8 +285,8 @@ impl Oracle {
     ///
     /// A node commits a change before sending it, so an honest author has it in its store unless its process is down. A
     /// hostile author may have crafted it outside its replica.
-    fn made_by(&self, world: &World, author: usize, key: &RunKey, change: &chunk::Change) -> bool {
-        if world.made_by_hand(&change.hash) {
+    fn made_by(&self, world: &World, author: usize, key: &ChainKey, change: &chunk::Change) -> bool {
+        if world.is_crafted(&change.hash) {
             return self.hostile.contains(&author);
         }
         world.nodes_of(world.node(author).key).any(|place| {
@@ -349,7 +349,7 @@ impl Oracle {
         self.ledger.originals.insert(clone, first);
     }
 
-    fn arrived(&mut self, now: Time, node: usize, key: &RunKey, first: u64, last: u64) {
+    fn arrived(&mut self, now: Time, node: usize, key: &ChainKey, first: u64, last: u64) {
         let is_honest = !self.hostile.contains(&node);
         if is_honest && self.ledger.revive(key, first, last) {
             self.revived = true;

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use super::findings::Checked;
 use super::fleet::Fleet;
-use super::oracle::ledger::RunKey;
+use super::oracle::ledger::ChainKey;
 use super::properties::{self, Property, durability};
 
 /// Checks that no acknowledged write of an honest node is lost (invariant 3).
 pub(crate) fn check_durability(fleet: &Fleet<'_>, sound: &[usize]) -> Checked {
     let mut checked = Checked::default();
     let holdings = fleet.oracle.ledger.holdings();
-    let holds = |node: usize, key: &RunKey, seq: u64| {
+    let holds = |node: usize, key: &ChainKey, seq: u64| {
         holdings.get(node).and_then(|holding| holding.tips.get(key)).is_some_and(|(held, _)| *held >= seq)
     };
     let mut findings = Vec::new();
@@ -73,10 +73,10 @@ pub(crate) fn check_evidence(fleet: &Fleet<'_>, acts: &BTreeMap<usize, u64>, ack
     let behaved = behaved.map(|(node, plan)| (plan.name.as_str(), acts.get(&node).copied().unwrap_or(0)));
     never.extend(properties::firing::check_behaviours(behaved));
     checked.undecided.extend(never);
-    if fleet.world.unseen() > 0 {
+    if fleet.world.dropped_observations() > 0 {
         checked.undecided.push(format!(
             "{} events went unchecked because the observation buffer was full",
-            fleet.world.unseen()
+            fleet.world.dropped_observations()
         ));
     }
     if fleet.honest_running().is_empty() {

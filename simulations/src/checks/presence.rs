@@ -120,7 +120,7 @@ impl Presences {
         observer: usize,
         change: &StateChange,
     ) {
-        if change.is_doubt() || !checks_membership(fleet) || !fleet.is_honest(observer) {
+        if change.is_suspicion() || !checks_membership(fleet) || !fleet.is_honest(observer) {
             return;
         }
         if let Some(other) = node_of(fleet, change.author) {

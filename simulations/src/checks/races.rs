@@ -18,7 +18,7 @@ use super::oracle::causal::Causality;
 use super::oracle::chunk::Hash;
 use super::properties::merging::{self, Outcome, Race};
 use super::properties::{Finding, Property};
-use crate::scenario::rng::{Chance, Purpose};
+use crate::scenario::rng::{Purpose, RandomSource};
 use crate::world::queue::{MILLISECOND, SECOND, Time};
 use crate::world::workload;
 
@@ -115,7 +115,7 @@ impl Races {
 /// The writes of all races, each with its time.
 pub(crate) fn plan_races(fleet: &Fleet<'_>) -> Vec<(Time, RaceWrite)> {
     let mut planned = Vec::new();
-    let chance = Chance::new(fleet.seed);
+    let chance = RandomSource::new(fleet.seed);
     let workload = &fleet.scenario.workload;
     let writers = workload::writers(fleet.scenario, fleet.layout, &chance);
     let from = workload.from.0;
@@ -160,11 +160,11 @@ fn outcome(
     let first = writes.iter().find(|(write, _)| write.rank == 0 && !write.creates).map(|(_, hash)| hash);
     let is_concurrent = first.is_some_and(|first| {
         let mut rivals = writes.iter().filter(|(write, _)| !write.creates || race == Race::Deletion);
-        rivals.any(|(_, hash)| hash != first && !causality.rests_on(hash, first))
+        rivals.any(|(_, hash)| hash != first && !causality.is_ancestor(hash, first))
     });
     // A node that was paused creates the document again after its deletion.
     if first.is_some_and(|first| {
-        writes.iter().any(|(write, hash)| write.creates && causality.rests_on(first, hash))
+        writes.iter().any(|(write, hash)| write.creates && causality.is_ancestor(first, hash))
     }) {
         return None;
     }
@@ -181,7 +181,7 @@ fn outcome(
     };
     let second = || writes.iter().filter(|(write, _)| !write.creates);
     let latest = second()
-        .filter(|(_, hash)| !second().any(|(_, later)| later != hash && causality.rests_on(hash, later)));
+        .filter(|(_, hash)| !second().any(|(_, later)| later != hash && causality.is_ancestor(hash, later)));
     Some(Outcome {
         latest: latest.map(|(write, _)| (write.rank, write.times)).collect(),
         writers: second().map(|(write, _)| write.rank).collect(),
@@ -197,7 +197,7 @@ fn outcome(
 /// The ranks whose second write stays deleted, because every write that the deletion missed belongs to a new document.
 /// `None` if such a write may have gone to either a deleted or a remaining map.
 fn deleted(deletion: &Hash, writes: &[(RaceWrite, Hash)], causality: &Causality) -> Option<Vec<usize>> {
-    let is_in = |past: &Hash, of: &Hash| past == of || causality.rests_on(past, of);
+    let is_in = |past: &Hash, of: &Hash| past == of || causality.is_ancestor(past, of);
     let creations = |of: Hash| writes.iter().filter(move |(write, hash)| write.creates && is_in(hash, &of));
     let (seen, missed): (Vec<_>, Vec<_>) = writes.iter().partition(|(_, hash)| is_in(hash, deletion));
     let is_new = missed.iter().all(|(_, head)| creations(*head).any(|(_, hash)| !is_in(hash, deletion)));

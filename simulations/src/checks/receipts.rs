@@ -9,7 +9,7 @@ use starling_crdt::replica::Verdict;
 
 use super::findings::Checked;
 use super::fleet::Fleet;
-use super::oracle::ledger::RunKey;
+use super::oracle::ledger::ChainKey;
 use super::properties::{Property, authenticity, durability};
 use crate::record::Received;
 use crate::world::queue::Time;
@@ -21,7 +21,7 @@ const RECEIPTS_MAX: usize = 20_000;
 /// sequence number), and the value includes the delta's first sequence number.
 #[derive(Default)]
 pub(crate) struct Receipts {
-    first: BTreeMap<(usize, RunKey, u64), (u64, Received)>,
+    first: BTreeMap<(usize, ChainKey, u64), (u64, Received)>,
 }
 
 impl Receipts {
@@ -102,7 +102,7 @@ impl Receipts {
     }
 
     /// The gossip receipt of a change that a node lacked, if there is one.
-    pub(crate) fn received(&self, node: usize, key: &RunKey, seq: u64) -> Option<Received> {
+    pub(crate) fn received(&self, node: usize, key: &ChainKey, seq: u64) -> Option<Received> {
         let (from, to) = ((node, key.clone(), seq), (node, key.clone(), u64::MAX));
         let mut later = self.first.range(from..=to).map(|(_, receipt)| receipt);
         later.find(|(first, _)| *first <= seq).map(|(_, received)| received.clone())
@@ -110,13 +110,13 @@ impl Receipts {
 }
 
 /// Returns true if the ledger shows that a node holds the change.
-fn holds(fleet: &Fleet<'_>, node: usize, key: &RunKey, seq: u64) -> bool {
+fn holds(fleet: &Fleet<'_>, node: usize, key: &ChainKey, seq: u64) -> bool {
     let held = fleet.oracle.ledger.holdings().get(node).and_then(|holding| holding.tips.get(key));
     held.is_some_and(|(held, _)| *held >= seq)
 }
 
 /// Returns true if a node's stored frontier includes the change, even if the ledger does not show it yet.
-fn stores(fleet: &Fleet<'_>, node: usize, key: &RunKey, seq: u64) -> bool {
+fn stores(fleet: &Fleet<'_>, node: usize, key: &ChainKey, seq: u64) -> bool {
     let Some(reader) = fleet.world.node(node).reader() else { return true };
     let of = [key.0.as_bytes(), &[0]].concat();
     // An unreadable store is no evidence of loss.

@@ -12,8 +12,8 @@ use starling_crdt::store::{StoreRead, Table};
 
 use super::findings::Checked;
 use super::fleet::Fleet;
-use super::oracle::anomaly::Wrong;
-use super::oracle::ledger::RunKey;
+use super::oracle::anomaly::Anomaly;
+use super::oracle::ledger::ChainKey;
 use super::oracle::{self, chunk};
 use super::properties::authenticity::{self, Signed, Taken};
 use super::properties::{Finding, Property};
@@ -60,7 +60,7 @@ pub(crate) fn invalid_signatures(
     fleet: &Fleet<'_>,
     node: usize,
     store: &dyn StoreRead,
-    key: &RunKey,
+    key: &ChainKey,
 ) -> Vec<Finding> {
     let index = fleet.oracle.index_of(store, &key.0);
     let actor = Actor(key.1);
@@ -104,7 +104,7 @@ fn author_in(fleet: &Fleet<'_>, store: &dyn StoreRead, document: &str, actor: Ac
 fn signed<'a>(
     fleet: &Fleet<'_>,
     node: usize,
-    key: &RunKey,
+    key: &ChainKey,
     author: AuthorKey,
     chunks: impl Iterator<Item = &'a [u8]>,
     signature: [u8; 64],
@@ -149,8 +149,8 @@ fn only_hostile_node(fleet: &Fleet<'_>) -> Option<usize> {
 }
 
 /// Reports forged deltas behind a fork that a node detected. Empty if the author signed both branches.
-pub(crate) fn forged_fork(fleet: &Fleet<'_>, node: usize, wrong: &Wrong) -> Vec<Finding> {
-    let Wrong::Forked { author, actor, document, seq } = wrong else { return Vec::new() };
+pub(crate) fn forged_fork(fleet: &Fleet<'_>, node: usize, wrong: &Anomaly) -> Vec<Finding> {
+    let Anomaly::Forked { author, actor, document, seq } = wrong else { return Vec::new() };
     let Some(reader) = fleet.world.node(node).reader() else { return Vec::new() };
     let store = reader.store();
     let own = actor.map(|actor| invalid_signatures(fleet, node, store, &(document.clone(), actor)));

@@ -7,7 +7,7 @@ use starling_crdt::view::{Reader, ValueRow};
 
 use super::findings::Checked;
 use super::fleet::Fleet;
-use super::oracle::anomaly::Wrong;
+use super::oracle::anomaly::Anomaly;
 use super::oracle::chunk::{self, Hash};
 use super::oracle::ledger::Holding;
 use super::oracle::{self, separation};
@@ -131,7 +131,7 @@ pub(crate) fn check_monotonic_restart(fleet: &mut Fleet<'_>, node: usize, before
     for (key, (from, _)) in &before.tips {
         let to = now.tips.get(key).map_or(0, |(to, _)| *to);
         if to < *from {
-            let wrong = Wrong::Shrunk { document: key.0.clone(), from: *from, to };
+            let wrong = Anomaly::Shrunk { document: key.0.clone(), from: *from, to };
             checked.merge(check_anomalies(fleet, node, vec![wrong]));
         }
     }
@@ -159,7 +159,7 @@ pub(crate) fn check_monotonic_heads(
     checked
 }
 
-pub(crate) fn check_anomalies(fleet: &Fleet<'_>, node: usize, wrongs: Vec<Wrong>) -> Checked {
+pub(crate) fn check_anomalies(fleet: &Fleet<'_>, node: usize, wrongs: Vec<Anomaly>) -> Checked {
     let mut checked = Checked::default();
     if !fleet.is_honest(node) {
         return checked;
@@ -175,10 +175,12 @@ pub(crate) fn check_anomalies(fleet: &Fleet<'_>, node: usize, wrongs: Vec<Wrong>
         }
         let found = properties::selffork::check(node, &wrong, |author| fleet.is_honest(author))
             .or_else(|| properties::sessions::monotonic(node, &wrong))
-            .or_else(|| properties::closure::bare(node, &wrong).filter(|_| !fleet.has_bit_rot(node)))
+            .or_else(|| {
+                properties::closure::missing_dependency(node, &wrong).filter(|_| !fleet.has_bit_rot(node))
+            })
             .or_else(|| properties::authenticity::foreign(node, &wrong))
             .or_else(|| {
-                let hollow = properties::integrity::hollow(node, &wrong);
+                let hollow = properties::integrity::missing_change(node, &wrong);
                 hollow.filter(|_| !fleet.has_bit_rot(node))
             });
         if let Some(found) = found {

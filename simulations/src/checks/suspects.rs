@@ -2,9 +2,9 @@
 
 use super::fleet::Fleet;
 use super::properties::{Finding, Property};
-use crate::record::{Band, FaultSpan};
+use crate::record::{FaultSpan, PartitionSpan};
 use crate::scenario::FaultKind;
-use crate::world::faults::added;
+use crate::world::faults::impairment;
 use crate::world::queue::{SECOND, Time};
 
 /// The nodes responsible for a finding, if known: the node that malfunctioned and any hostile node involved.
@@ -50,7 +50,7 @@ pub(crate) fn suspected_fault(fleet: &Fleet<'_>, finding: &Finding, at: Time) ->
 fn strike_at(fleet: &Fleet<'_>, node: usize, from: Time, to: Time) -> Option<u32> {
     let strikes = fleet.faults.iter().enumerate().filter(|(_, fault)| {
         !matches!(fault.kind, FaultKind::Partition(_) | FaultKind::Hostile { .. })
-            && added(&fault.kind).is_none()
+            && impairment(&fault.kind).is_none()
     });
     let within =
         |span: &&FaultSpan| span.nodes.contains(&(node as u32)) && span.from_us <= to && span.to_us >= from;
@@ -83,13 +83,13 @@ pub(crate) fn delaying_fault(
     // A write that was already late when a fault began was not delayed by it.
     let is_active = |span: &FaultSpan| span.from_us <= to.min(from + SECOND) && span.to_us >= from;
     // A clone is on its original's side of a partition.
-    let place = |node: usize| fleet.world.stands_at(node);
+    let place = |node: usize| fleet.world.position_of(node);
     let bands =
         fleet.bands.iter().filter(|band| fleet.faults[band.fault as usize].spans.iter().any(is_active));
     // A node behind NAT reaches the others only through a hub.
     let hubs = Vec::from_iter((0..fleet.plans.len()).filter(|node| !fleet.world.is_behind_nat(*node)));
     let from_hubs = |end: usize| {
-        let is_cut = |band: &&Band| hubs.iter().all(|hub| parts(band, (place(end), Some(*hub))));
+        let is_cut = |band: &&PartitionSpan| hubs.iter().all(|hub| parts(band, (place(end), Some(*hub))));
         let bands = bands.clone().filter(|_| fleet.world.is_behind_nat(end)).filter(is_cut);
         cut_between(bands, (place(end), hubs.first().copied()), (from, to))
     };
@@ -124,7 +124,7 @@ fn delays_its_nodes(kind: &FaultKind) -> bool {
 /// The partition that separated a node from another (or from any node) for the longest part of a period. The earlier
 /// one wins a tie.
 pub(crate) fn cut_between<'a>(
-    bands: impl IntoIterator<Item = &'a Band>,
+    bands: impl IntoIterator<Item = &'a PartitionSpan>,
     nodes: (usize, Option<usize>),
     (from, to): (Time, Time),
 ) -> Option<u32> {
@@ -143,7 +143,7 @@ pub(crate) fn cut_between<'a>(
 }
 
 /// Returns true if a partition separates the two nodes.
-fn parts(band: &Band, (node, other): (usize, Option<usize>)) -> bool {
+fn parts(band: &PartitionSpan, (node, other): (usize, Option<usize>)) -> bool {
     let side = |node: usize| band.sides.iter().position(|side| side.contains(&(node as u32)));
     // A partition with one side isolates each of its nodes.
     let apart = other.is_none_or(|other| band.sides.len() == 1 || side(node) != side(other));
@@ -154,9 +154,9 @@ fn parts(band: &Band, (node, other): (usize, Option<usize>)) -> bool {
 mod tests {
     use super::*;
 
-    fn band(fault: u32, from_us: Time, to_us: Time, sides: &[&[u32]]) -> Band {
+    fn band(fault: u32, from_us: Time, to_us: Time, sides: &[&[u32]]) -> PartitionSpan {
         let sides = sides.iter().map(|side| side.to_vec()).collect();
-        Band { fault, from_us, to_us, sides, ..Band::default() }
+        PartitionSpan { fault, from_us, to_us, sides, ..PartitionSpan::default() }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::findings::Checked;
 use super::fleet::Fleet;
 use super::properties::{Finding, Property};
 use crate::scenario::layout::SHARED;
-use crate::scenario::rng::{Chance, Purpose};
+use crate::scenario::rng::{Purpose, RandomSource};
 
 const ACCOUNTS: [&str; 2] = ["transfer/from", "transfer/to"];
 
@@ -57,7 +57,7 @@ impl Transfers {
         {
             return false;
         }
-        let mut draws = Chance::new(fleet.seed).stream(Purpose::Workload, STREAM, number);
+        let mut draws = RandomSource::new(fleet.seed).stream(Purpose::Workload, STREAM, number);
         if draws.below(weight + u64::from(mix.map + mix.list + mix.text + mix.counter)) >= weight {
             return false;
         }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::record::{RunRecord, Verdict};
 use crate::report::page;
 use crate::report::stored::{self, StoredError};
-use crate::report::terminal::Kept;
+use crate::report::terminal::OutputFiles;
 use crate::report::{self, junit};
 
 /// Default directory for runs that did not hold or that have a report.
@@ -32,10 +32,14 @@ pub(super) fn store(directory: &Path, record: &RunRecord) -> Result<PathBuf, Sto
 }
 
 /// Writes the requested files. Returns the files written for each run.
-pub(super) fn keep(args: &Files<'_>, records: &[RunRecord], program: &str) -> Result<Vec<Kept>, StoredError> {
+pub(super) fn keep(
+    args: &Files<'_>,
+    records: &[RunRecord],
+    program: &str,
+) -> Result<Vec<OutputFiles>, StoredError> {
     let directory = directory(args.out);
     let pages = if args.report { most_informative(records) } else { Vec::new() };
-    let mut kept = vec![Kept::default(); records.len()];
+    let mut kept = vec![OutputFiles::default(); records.len()];
     for (place, record) in records.iter().enumerate() {
         if pages.contains(&place) {
             kept[place] = with_page(directory, record, &beside(record, records), program)?;
@@ -55,11 +59,11 @@ pub(super) fn with_page(
     record: &RunRecord,
     beside: &[&RunRecord],
     program: &str,
-) -> Result<Kept, StoredError> {
+) -> Result<OutputFiles, StoredError> {
     let explain = Some(explain(&store(directory, record)?, program));
     let path = stored::path_of(directory, record, "html");
     stored::write(&path, &page::page(record, beside))?;
-    Ok(Kept { explain, page: Some(path.to_string_lossy().into_owned()) })
+    Ok(OutputFiles { explain, page: Some(path.to_string_lossy().into_owned()) })
 }
 
 fn explain(path: &Path, program: &str) -> String {
@@ -71,7 +75,7 @@ fn most_informative(records: &[RunRecord]) -> Vec<usize> {
     let mut most: Vec<usize> = Vec::new();
     for (place, record) in records.iter().enumerate() {
         match most.iter_mut().find(|best| same(&records[**best], record)) {
-            Some(best) if report::telling(record) > report::telling(&records[*best]) => *best = place,
+            Some(best) if report::severity(record) > report::severity(&records[*best]) => *best = place,
             Some(_) => {}
             None => most.push(place),
         }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use super::{CHECK_FAILED, Console, FAILED, HELD, NOT_FOUND, OutputFormat, USAGE};
-use crate::scenario::formatting::several;
+use crate::scenario::formatting::pluralise;
 use crate::scenario::{self, clipping, shipped};
 
 /// The file that `new` writes without `--from`: the first example, under a name of its own.
@@ -31,8 +31,8 @@ pub(super) fn lint(scenarios: &[PathBuf], on_warning: u8, console: &mut Console<
         }
         match loaded {
             Ok(loaded) if console.format == OutputFormat::Table => {
-                let nodes = several(loaded.scenario.nodes().len() as u64, "node");
-                let faults = several(loaded.scenario.faults.len() as u64, "fault");
+                let nodes = pluralise(loaded.scenario.nodes().len() as u64, "node");
+                let faults = pluralise(loaded.scenario.faults.len() as u64, "fault");
                 let drill = if loaded.is_drill() {
                     format!("; a drill, so run it with `{} processes`", console.program)
                 } else {

@@ -16,11 +16,11 @@ use crate::processes::drill::{Drill, Drilled};
 use crate::processes::{self, Binaries, support};
 use crate::record::RunRecord;
 use crate::report::stored;
-use crate::report::terminal::harmless;
+use crate::report::terminal::sanitise;
 use crate::runner::Stage;
 use crate::scenario::Loaded;
 use crate::scenario::drill::Kind;
-use crate::scenario::formatting::{several, time};
+use crate::scenario::formatting::{pluralise, time};
 
 /// Arguments of `processes`.
 #[derive(Clone, Debug, Args)]
@@ -80,7 +80,7 @@ pub(super) fn run(args: &ProcessesArgs, console: &mut Console<'_>) -> io::Result
         None if program == "starling sim" => std::env::current_exe()?,
         None => std::env::current_exe()?.with_file_name("starling"),
     };
-    let nodes = several(loaded.scenario.nodes().len() as u64, "node");
+    let nodes = pluralise(loaded.scenario.nodes().len() as u64, "node");
     let length = match loaded.is_drill() {
         true => format!("at least {}", time(loaded.scenario.duration.0)),
         false => time(loaded.scenario.end().0),
@@ -163,7 +163,7 @@ fn keep_scripts(
                 args.shrink
             )?;
             script = drill(args, loaded, binary, seed).shrink(drilled, args.shrink);
-            script.lines().try_for_each(|line| writeln!(console.err, "{}", harmless(line)))?;
+            script.lines().try_for_each(|line| writeln!(console.err, "{}", sanitise(line)))?;
         }
         let path = stored::path_of(keep::directory(args.out.as_deref()), &drilled.record, "sh");
         match stored::write(&path, &script) {
@@ -221,7 +221,7 @@ fn run_seeds(
         for (seed, result) in results {
             let prefix = if seeds.len() > 1 { format!("seed {seed}: ") } else { String::new() };
             let (Ok((_, words)) | Err(words)) = &result;
-            writeln!(console.err, "{prefix}{}", harmless(words))?;
+            writeln!(console.err, "{prefix}{}", sanitise(words))?;
             errors += usize::from(result.is_err());
             records.extend(result.map(|(record, _)| record));
         }

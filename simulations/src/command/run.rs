@@ -16,9 +16,9 @@ use super::keep::{self, Files, keep};
 use super::sweep::Setting;
 use super::{Console, FAILED, NOT_FOUND, OutputFormat, USAGE};
 use crate::record::{RunRecord, Verdict};
-use crate::report::terminal::{self, Kept};
+use crate::report::terminal::{self, OutputFiles};
 use crate::report::{stored, trace};
-use crate::runner::{RunError, Stage, Turns, in_parallel};
+use crate::runner::{Repetitions, RunError, Stage, in_parallel};
 use crate::scenario::{self, Loaded};
 use crate::world::log::EventLog;
 
@@ -111,8 +111,8 @@ impl FromStr for Seeds {
 }
 
 impl RunArgs {
-    pub(super) fn turns(&self) -> Turns {
-        if self.twice { Turns::Twice } else { Turns::Once }
+    pub(super) fn turns(&self) -> Repetitions {
+        if self.twice { Repetitions::Twice } else { Repetitions::Once }
     }
 
     pub(super) fn seeds(&self, own: u64) -> Vec<u64> {
@@ -262,7 +262,7 @@ fn run_all(
 pub(super) struct Batch<'a> {
     pub seeds: &'a [u64],
     /// Once or twice per seed. Traced runs always run once.
-    pub turns: Turns,
+    pub turns: Repetitions,
     /// Number of parallel runs; `None` means one per core.
     pub jobs: Option<usize>,
     /// The trace file. Traced runs are sequential.
@@ -283,7 +283,7 @@ impl Batch<'_> {
         loaded: &Loaded,
         console: &mut Console<'_>,
     ) -> Result<Vec<RunRecord>, BatchError> {
-        let name = terminal::harmless(&loaded.scenario.name).replace('\n', " ");
+        let name = terminal::sanitise(&loaded.scenario.name).replace('\n', " ");
         let all = self.seeds.len();
         let shown = console.progress;
         let program = console.program;
@@ -378,7 +378,7 @@ pub(super) fn complete(record: &mut RunRecord, loaded: &Loaded, options: &str, p
 }
 
 /// Prints the runs and the files written for them.
-pub(super) fn show(records: &[RunRecord], kept: &[Kept], console: &mut Console<'_>) -> io::Result<()> {
+pub(super) fn show(records: &[RunRecord], kept: &[OutputFiles], console: &mut Console<'_>) -> io::Result<()> {
     match console.format {
         OutputFormat::Table => {
             write!(console.out, "{}", terminal::summary(records, kept, console.colour))
@@ -418,7 +418,7 @@ mod tests {
         let failing = Some(directory.as_path());
         let batch = Batch {
             seeds: &[7],
-            turns: Turns::Once,
+            turns: Repetitions::Once,
             jobs: None,
             trace: None,
             failing,

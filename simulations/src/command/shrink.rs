@@ -9,9 +9,9 @@ use serde_json::json;
 
 use super::{Console, FAILED, HELD, OutputFormat, USAGE};
 use crate::command::shrinker::Shrinker;
-use crate::report::terminal::harmless;
+use crate::report::terminal::sanitise;
 use crate::report::{descriptions, stored};
-use crate::scenario::formatting::several;
+use crate::scenario::formatting::pluralise;
 use crate::scenario::{self, Scenario};
 
 /// Arguments of `shrink`.
@@ -51,7 +51,7 @@ pub(super) fn shrink(args: &ShrinkArgs, console: &mut Console<'_>) -> io::Result
     }
     let mut shrinker = match Shrinker::new(&original, record.seed, &violation.name, args.runs_max) {
         Ok(shrinker) => shrinker,
-        Err(error) => return console.fail(FAILED, harmless(&error.to_string())),
+        Err(error) => return console.fail(FAILED, sanitise(&error.to_string())),
     };
     let title = descriptions::title(violation);
     // Saving every improvement keeps the result of an interrupted search.
@@ -63,7 +63,7 @@ pub(super) fn shrink(args: &ShrinkArgs, console: &mut Console<'_>) -> io::Result
             write!(
                 console.err,
                 "\r\u{1b}[K{}: {}",
-                several(shrinker.runs(), "run"),
+                pluralise(shrinker.runs(), "run"),
                 size(shrinker.scenario())
             )?;
         }
@@ -79,7 +79,7 @@ pub(super) fn shrink(args: &ShrinkArgs, console: &mut Console<'_>) -> io::Result
     writeln!(
         console.err,
         "reduced {before} to {after} in {}; it still violates {title}",
-        several(shrinker.runs(), "run")
+        pluralise(shrinker.runs(), "run")
     )?;
     if shrinker.is_exhausted() {
         writeln!(console.err, "stopped at --runs-max; a smaller scenario may exist")?;
@@ -98,8 +98,8 @@ pub(super) fn shrink(args: &ShrinkArgs, console: &mut Console<'_>) -> io::Result
 }
 
 fn size(scenario: &Scenario) -> String {
-    let nodes = several(scenario.nodes().len() as u64, "node");
-    let faults = several(scenario.faults.len() as u64, "fault");
+    let nodes = pluralise(scenario.nodes().len() as u64, "node");
+    let faults = pluralise(scenario.faults.len() as u64, "fault");
     let random = if scenario.random.is_some() { " plus random ones" } else { "" };
     format!("({nodes}, {faults}{random}, {})", scenario.duration)
 }

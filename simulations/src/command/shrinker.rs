@@ -14,7 +14,7 @@ use crate::checks::journal::ASSERTION;
 use crate::record::RunRecord;
 use crate::runner::{RunError, Stage};
 use crate::scenario::fault::Shape;
-use crate::scenario::rng::Chance;
+use crate::scenario::rng::RandomSource;
 use crate::scenario::{FaultKind, Loaded, Scenario, Selector, load_text};
 use crate::world::faults;
 
@@ -163,7 +163,7 @@ impl Shrinker {
             ..Selector::all()
         };
         let mut all =
-            [scenario.faults.clone(), faults::drawn(scenario, &Chance::new(scenario.seed))].concat();
+            [scenario.faults.clone(), faults::drawn(scenario, &RandomSource::new(scenario.seed))].concat();
         for (fault, planned) in all.iter_mut().zip(faults::plan(scenario, scenario.seed)) {
             let [once] = planned.occurrences.as_slice() else { continue };
             match &mut fault.kind {

@@ -8,9 +8,9 @@ use serde_json::json;
 
 use super::{Console, FAILED, HELD, NOT_FOUND, OutputFormat, USAGE, run};
 use crate::record::RunRecord;
-use crate::report::terminal::{Kept, harmless};
+use crate::report::terminal::{OutputFiles, sanitise};
 use crate::report::{explain, page, stored};
-use crate::runner::Turns;
+use crate::runner::Repetitions;
 use crate::scenario;
 
 /// Reads a saved run. On failure, prints the error and returns the exit code.
@@ -35,7 +35,7 @@ pub(super) fn explain(path: &Path, console: &mut Console<'_>) -> io::Result<u8> 
         });
         writeln!(console.out, "{explained:#}")?;
     } else {
-        write!(console.out, "{}", harmless(&explain::explain(&record)))?;
+        write!(console.out, "{}", sanitise(&explain::explain(&record)))?;
     }
     Ok(HELD)
 }
@@ -63,7 +63,7 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
     if before.is_real() {
         return console.fail(
             USAGE,
-            harmless(&format!("a run on real processes has no trace to replay\nnext: {}", before.replay)),
+            sanitise(&format!("a run on real processes has no trace to replay\nnext: {}", before.replay)),
         );
     }
     let loaded = match scenario::load_text(&before.scenario, &before.scenario_toml, None) {
@@ -71,7 +71,7 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
         Err(complaints) => return console.complain(USAGE, &complaints),
     };
     let seeds = &[before.seed];
-    let turns = Turns::Once;
+    let turns = Repetitions::Once;
     let batch = run::Batch {
         seeds,
         turns,
@@ -89,7 +89,7 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
     for record in &mut again {
         record.replay.clone_from(&before.replay);
     }
-    let kept = Kept {
+    let kept = OutputFiles {
         explain: Some(format!("{} explain {}", console.program, quote(&path.to_string_lossy()))),
         page: None,
     };
@@ -105,5 +105,5 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
     let own = env!("CARGO_PKG_VERSION");
     let why =
         format!("the trace differs: the run was saved by starling {binary}{planted}, and this is {own}");
-    console.fail(FAILED, harmless(&why))
+    console.fail(FAILED, sanitise(&why))
 }

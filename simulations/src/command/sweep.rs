@@ -15,7 +15,7 @@ use super::run::{self, RunArgs};
 use super::{Console, FAILED, OutputFormat, USAGE, keep};
 use crate::record::{RunRecord, Verdict};
 use crate::report::sweep::{self, Row};
-use crate::report::terminal::harmless;
+use crate::report::terminal::sanitise;
 use crate::report::{junit, stored};
 use crate::runner::{Stage, in_parallel};
 use crate::scenario::{Loaded, load_text};
@@ -78,7 +78,7 @@ pub(super) fn run(args: &RunArgs, console: &mut Console<'_>) -> io::Result<u8> {
     };
     let combinations = match combine(&base, &args.set) {
         Ok(combinations) => combinations,
-        Err(why) => return console.fail(USAGE, harmless(&format!("{}: {why}", args.scenarios[0].display()))),
+        Err(why) => return console.fail(USAGE, sanitise(&format!("{}: {why}", args.scenarios[0].display()))),
     };
     match &combinations[..] {
         [one] if args.csv.is_none() => {
@@ -190,7 +190,7 @@ fn run_all(
 
 /// Adds a run. The worst comes first, and the others keep only what the table needs.
 fn keep_worst_first(runs: &mut Vec<RunRecord>, mut record: RunRecord) {
-    let severity = |run: &RunRecord| (crate::report::telling(run), std::cmp::Reverse(run.seed));
+    let severity = |run: &RunRecord| (crate::report::severity(run), std::cmp::Reverse(run.seed));
     match runs.first_mut() {
         Some(worst) if severity(&record) > severity(worst) => std::mem::swap(worst, &mut record),
         Some(_) => {}
@@ -228,7 +228,7 @@ fn show(
         OutputFormat::Json => {
             writeln!(console.out, "{:#}", json!({ "version": 1, "verdict": verdict, "combinations": rows }))
         }
-        OutputFormat::Table => write!(console.out, "{}", harmless(&sweep::table(&rows, args.columns))),
+        OutputFormat::Table => write!(console.out, "{}", sanitise(&sweep::table(&rows, args.columns))),
     };
     // A closed pipe must not change the exit code.
     shown.or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })?;
@@ -241,18 +241,18 @@ fn show(
             writeln!(
                 console.err,
                 "{}",
-                harmless(&format!("with{}:\n  {}", one.options, row.notes.join("\n  ")))
+                sanitise(&format!("with{}:\n  {}", one.options, row.notes.join("\n  ")))
             )?;
         }
         for warning in &row.warnings {
-            writeln!(console.err, "{}", harmless(&format!("warning: with{}: {warning}", one.options)))?;
+            writeln!(console.err, "{}", sanitise(&format!("warning: with{}: {warning}", one.options)))?;
         }
     }
     writeln!(console.err, "\nchart: {}", chart.display())?;
     for ((one, kept), runs) in combinations.iter().zip(kept).zip(runs) {
         let is_asked = args.report || args.out.is_some() || runs[0].verdict != Verdict::Held;
         for file in kept.explain.iter().filter(|_| is_asked).chain(kept.page.iter().filter(|_| args.report)) {
-            writeln!(console.err, "{}", harmless(&format!("the worst run with{}: {file}", one.options)))?;
+            writeln!(console.err, "{}", sanitise(&format!("the worst run with{}: {file}", one.options)))?;
         }
     }
     Ok(verdict.exit_code())

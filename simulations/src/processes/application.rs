@@ -167,7 +167,7 @@ async fn follow(recorded: Rc<RefCell<Recorded>>, client: Rc<Client>, node: usize
     query.entries = true;
     loop {
         if let Ok(mut watch) = client.follow(SPACE, query.clone()).await {
-            watch.set_patience(Duration::ZERO);
+            watch.set_reconnect_timeout(Duration::ZERO);
             while let Ok(update) = watch.next_update().await {
                 let journal = &mut recorded.borrow_mut().journal;
                 match update {

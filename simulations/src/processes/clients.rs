@@ -41,7 +41,7 @@ pub(super) async fn watch(
     while !sightings.is_closed() {
         if let Ok(mut watch) = client.watch(SPACE, query.clone()).await {
             // The client's own backoff would add up to two seconds to arrival times after a restart.
-            watch.set_patience(Duration::ZERO);
+            watch.set_reconnect_timeout(Duration::ZERO);
             while let Ok(event) = watch.next().await {
                 query.since = Some(event.position.0);
                 let sighting =

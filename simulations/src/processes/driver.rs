@@ -274,7 +274,7 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
         let refused = result.as_ref().err().map(ToString::to_string);
         self.check(
             Property::Availability,
-            availability::check(&availability::Fared { node, took: now - sent, refused, harmed }),
+            availability::check(&availability::RequestOutcome { node, took: now - sent, refused, harmed }),
         );
         self.observed.healthy_writes += u64::from(!harmed);
         self.observed.healthy_acknowledged += u64::from(!harmed && result.is_ok());

@@ -19,7 +19,7 @@ use super::proxy::{Host, Network};
 use super::sandbox::Sandbox;
 use super::{POLL, ProcessError, SPACE};
 use crate::runner::fleet::{links, regions, topology};
-use crate::scenario::rng::Chance;
+use crate::scenario::rng::RandomSource;
 use crate::scenario::{Preset, Region, Role, Scenario, word};
 use crate::world::founding::{DOCUMENT_FIRST, document_name};
 use crate::world::link::Link;
@@ -112,7 +112,8 @@ impl<'a> Fleet<'a> {
         }
         let hubs = (0..count).filter(|node| !behind_nat[*node]).collect();
         let mut fleet = Self { sandbox, network, nodes: Vec::new(), hubs };
-        for (node, seeds) in topology(scenario, &behind_nat, &Chance::new(seed)).into_iter().enumerate() {
+        for (node, seeds) in topology(scenario, &behind_nat, &RandomSource::new(seed)).into_iter().enumerate()
+        {
             let mut arguments = vec![
                 format!(
                     "--profile={}",
@@ -156,7 +157,7 @@ impl<'a> Fleet<'a> {
     }
 
     pub(super) fn use_scenario_links(&self, scenario: &Scenario, seed: u64) {
-        let (links, link_of) = links(scenario, &regions(scenario), &Chance::new(seed));
+        let (links, link_of) = links(scenario, &regions(scenario), &RandomSource::new(seed));
         let mut reach = Reach::new(self.size(), links, link_of);
         reach.put_behind_nat(scenario.behind_nat());
         self.network.change(|current| *current = reach);

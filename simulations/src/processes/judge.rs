@@ -18,7 +18,7 @@ use crate::checks::findings::Findings;
 use crate::checks::properties::Property;
 use crate::checks::properties::{Finding, durability, firing, liveness};
 use crate::checks::suspects::cut_between;
-use crate::record::{Divergence, Judged, MISSED_MAX, Missed, RunRecord, Timings, Writes};
+use crate::record::{Divergence, Expectation, MISSED_MAX, Missed, RunRecord, Timings, Writes};
 use crate::report::descriptions;
 use crate::runner::summarise::distribution;
 use crate::scenario::{Expect, Scenario, Span};
@@ -353,7 +353,7 @@ pub(super) fn expectations(
     record: &RunRecord,
     observed: &Observed,
     deliveries: &[Delivery],
-) -> Vec<Judged> {
+) -> Vec<Expectation> {
     let lost = deliveries.iter().filter(|delivery| delivery.arrivals.contains(&None)).count();
     let accepted = observed.healthy_acknowledged as f64 / observed.healthy_writes.max(1) as f64;
     let p99 = record.propagation.points.iter().find(|point| point.share >= 0.99).map(|point| Span(point.us));

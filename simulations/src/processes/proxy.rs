@@ -16,8 +16,8 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_local;
 
 use super::{Clock, sockets};
-use crate::scenario::rng::{Chance, Draws, Purpose};
-use crate::world::link::{Carriage, DIAL_RETRANSMITS, Way};
+use crate::scenario::rng::{Purpose, RandomSource, RandomStream};
+use crate::world::link::{DIAL_RETRANSMITS, DeliveryGuarantee, Direction};
 use crate::world::queue::{MILLISECOND, Time};
 use crate::world::reach::Reach;
 
@@ -56,7 +56,7 @@ pub(super) struct Network {
 struct State {
     reach: Reach,
     hosts: Vec<Host>,
-    draws: Draws,
+    draws: RandomStream,
     owners: sockets::Owners,
     /// Open connections, by dialler and listener.
     open: BTreeMap<(usize, usize), u32>,
@@ -68,7 +68,7 @@ impl Network {
         let state = State {
             hosts: vec![Host::default(); reach.fleet()],
             reach,
-            draws: Chance::new(seed).stream(Purpose::Loss, 0, 0),
+            draws: RandomSource::new(seed).stream(Purpose::Loss, 0, 0),
             owners: BTreeMap::new(),
             open: BTreeMap::new(),
             counts: Counts::default(),
@@ -197,7 +197,7 @@ impl Network {
     ) -> io::Result<()> {
         let (sender, mut in_flight) = mpsc::channel(CHUNKS_MAX);
         let read = async move {
-            let mut way = Way::default();
+            let mut way = Direction::default();
             let mut buffer = vec![0; CHUNK_BYTES];
             while let Ok(length @ 1..) = source.read(&mut buffer).await {
                 let mut chunk = buffer[..length].to_vec();
@@ -273,11 +273,17 @@ impl State {
     fn send(
         &mut self,
         (from, to): (usize, usize),
-        way: &mut Way,
+        way: &mut Direction,
         now: Time,
         chunk: &mut [u8],
     ) -> Option<Time> {
-        let fare = self.reach.link(from, to)?.send(way, now, chunk.len(), Carriage::Stream, &mut self.draws);
+        let fare = self.reach.link(from, to)?.send(
+            way,
+            now,
+            chunk.len(),
+            DeliveryGuarantee::Stream,
+            &mut self.draws,
+        );
         self.counts.bytes += chunk.len() as u64;
         self.fired(&fare.struck);
         if fare.damaged {

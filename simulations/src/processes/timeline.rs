@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use super::fleet::Outage;
 use super::proxy::Network;
-use crate::record::{Band, FaultSpan, RunRecord};
-use crate::scenario::rng::Chance;
+use crate::record::{FaultSpan, PartitionSpan, RunRecord};
+use crate::scenario::rng::RandomSource;
 use crate::scenario::{FaultKind, Scenario};
 use crate::world::faults::{self, PlannedFault, PlannedOccurrence};
-use crate::world::link::Added;
+use crate::world::link::Impairment;
 use crate::world::partition::Cut;
 use crate::world::queue::Time;
 use crate::world::reach::Scope;
@@ -20,7 +20,7 @@ use crate::world::workload::{self, PlannedWrite};
 pub(super) enum Action {
     Write(PlannedWrite),
     Cut { id: usize, cut: Cut },
-    Degrade { id: usize, fault: usize, links: Scope, added: Added },
+    Degrade { id: usize, fault: usize, links: Scope, added: Impairment },
     Release { id: usize, node: usize },
     Restore { id: usize },
     Down { fault: usize, node: usize, outage: Outage },
@@ -67,7 +67,7 @@ impl Action {
 /// Every action of a run, in time order.
 pub(super) fn plan(scenario: &Scenario, simulated: &RunRecord) -> Vec<(Time, Action)> {
     let faults = faults::plan(scenario, simulated.seed);
-    let mut timeline = Timeline { actions: Vec::new(), chance: Chance::new(simulated.seed) };
+    let mut timeline = Timeline { actions: Vec::new(), chance: RandomSource::new(simulated.seed) };
     for band in &simulated.bands {
         timeline.partition(band, &faults[band.fault as usize]);
     }
@@ -86,11 +86,11 @@ pub(super) fn plan(scenario: &Scenario, simulated: &RunRecord) -> Vec<(Time, Act
 
 struct Timeline {
     actions: Vec<(Time, Action)>,
-    chance: Chance,
+    chance: RandomSource,
 }
 
 impl Timeline {
-    fn partition(&mut self, band: &Band, fault: &PlannedFault) {
+    fn partition(&mut self, band: &PartitionSpan, fault: &PlannedFault) {
         let FaultKind::Partition(partition) = &fault.kind else { return };
         let id = self.actions.len();
         let sides: Vec<Vec<usize>> = band.sides.iter().map(|side| indexes(side)).collect();
@@ -111,7 +111,7 @@ impl Timeline {
         let id = self.actions.len();
         let nodes = indexes(&span.nodes);
         let whole = (span.from_us, span.to_us);
-        if let Some(added) = faults::added(kind) {
+        if let Some(added) = faults::impairment(kind) {
             return self.actions.extend([
                 (span.from_us, Action::Degrade { id, fault, links: occurrence.links(), added }),
                 (span.to_us, Action::Restore { id }),

@@ -3,7 +3,7 @@
 use crate::record::RunRecord;
 use crate::record::coverage::{FaultTable, Period, WriteTable};
 use crate::record::data::Checked;
-use crate::scenario::formatting::{count, several, time};
+use crate::scenario::formatting::{count, pluralise, time};
 
 /// The lines of a summary, as (label, text), with at most `listed_max` tables of each kind, and periods of each fault.
 pub(crate) fn lines(record: &RunRecord, listed_max: usize) -> Vec<(&'static str, String)> {
@@ -93,5 +93,5 @@ fn assertion(checked: &Checked) -> String {
         (0, skipped) => format!("; skipped {} (set entries = true)", entries(skipped)),
         (seen, _) => format!(" and {}", entries(seen)),
     };
-    format!("{}: {}{rest}", checked.name, several(checked.documents, "document"))
+    format!("{}: {}{rest}", checked.name, pluralise(checked.documents, "document"))
 }

@@ -3,7 +3,7 @@
 use super::summary;
 use crate::record::RunRecord;
 use crate::record::data::{Absence, Checked, Conflict, Data, Failure, Fates, Stale, cut};
-use crate::scenario::formatting::{count, several, time};
+use crate::scenario::formatting::{count, pluralise, time};
 
 /// Longest value on a line of text.
 const VALUE_CHARS_MAX: usize = 60;
@@ -16,12 +16,14 @@ pub(crate) const LUCK: &str = "luck";
 pub(super) fn headline(record: &RunRecord, data: &Data) -> String {
     let conflicts = match data.conflicts_total {
         0 => "no conflict".to_owned(),
-        all => format!("{} with {}", several(all, "conflict"), several(data.hidden_total, "hidden value")),
+        all => {
+            format!("{} with {}", pluralise(all, "conflict"), pluralise(data.hidden_total, "hidden value"))
+        }
     };
     // The invariants 1 and 2 are that the nodes agree, and that they catch up.
     let differ = record.violations.iter().any(|violation| matches!(violation.property, Some(1 | 2)));
     let place = if differ { " on the first running node; others may differ" } else { "" };
-    format!("{} at the end, and {conflicts}{place}", several(data.documents_total, "document"))
+    format!("{} at the end, and {conflicts}{place}", pluralise(data.documents_total, "document"))
 }
 
 fn stale(record: &RunRecord, data: &Data) -> String {
@@ -93,7 +95,7 @@ pub(super) fn findings(record: &RunRecord, data: &Data, listed_max: usize) -> Ve
     }
     if record.writes.lost_with_disks > 0 {
         let (all, noun) = summary::acknowledged(record);
-        let all = several(all, noun);
+        let all = pluralise(all, noun);
         let confirmed = of_which_confirmed(data.fates.as_ref().map_or(0, |fates| fates.lost_confirmed));
         lines.push((
             "lost",
@@ -128,7 +130,7 @@ pub(super) fn passed_over(record: &RunRecord, checked: &Checked) -> Vec<String> 
 
 pub(super) fn failure(record: &RunRecord, failure: &Failure) -> String {
     let writes = (!failure.is_count && !failure.is_sum)
-        .then(|| format!(", after {}", several(failure.writes_total, "write")));
+        .then(|| format!(", after {}", pluralise(failure.writes_total, "write")));
     format!(
         "at {}, {}{}",
         time(failure.at_us),
@@ -166,7 +168,7 @@ pub(crate) fn lines(record: &RunRecord, data: &Data, listed_max: usize) -> Vec<(
         );
         lines.extend(more(data.documents_total, data.documents.len()));
     }
-    let skipped = (data.skipped_writes > 0).then(|| several(data.skipped_writes, "write"));
+    let skipped = (data.skipped_writes > 0).then(|| pluralise(data.skipped_writes, "write"));
     lines.extend(skipped.map(|writes| ("not made", format!("{writes}, because \"if\" did not match"))));
     lines.extend(
         data.never_matched.iter().map(|table| ("", format!("that of [[write]] {table} never matched"))),

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::summary;
-use crate::record::{FaultRecord, Judged, Missed, RunRecord, Verdict, Violation, Waited};
-use crate::scenario::formatting::{count, several, time};
+use crate::record::{Expectation, FaultRecord, Missed, RunRecord, Verdict, Violation, Waited};
+use crate::scenario::formatting::{count, pluralise, time};
 
 /// The end of the description of a violation that the links' own packet loss has caused.
 pub(crate) const WITHOUT_LOSS: &str = "; the same seed holds without packet loss";
@@ -24,7 +24,7 @@ pub fn verdict(record: &RunRecord) -> String {
     match record.verdict {
         Verdict::Held => {
             let checks = record.properties.iter().map(|property| property.checks).sum();
-            format!("everything held, in {}", several(checks, "check"))
+            format!("everything held, in {}", pluralise(checks, "check"))
         }
         Verdict::Undecided => "the run is inconclusive".into(),
         Verdict::Violated => match record.violations.as_slice() {
@@ -38,7 +38,7 @@ pub fn verdict(record: &RunRecord) -> String {
 }
 
 /// Like [`measured`], with the writes of this run that the expectation leaves out.
-pub(crate) fn measured_in(record: &RunRecord, judged: &Judged) -> String {
+pub(crate) fn measured_in(record: &RunRecord, judged: &Expectation) -> String {
     let mut text = judged.measurement();
     if judged.name == "writes_accepted_min" && record.writes.refused > 0 {
         text += ", counting only healthy nodes";
@@ -59,7 +59,7 @@ pub(crate) fn measured_in(record: &RunRecord, judged: &Judged) -> String {
 }
 
 /// An expectation with its measured value and its result.
-pub(crate) fn expectation(record: &RunRecord, judged: &Judged) -> String {
+pub(crate) fn expectation(record: &RunRecord, judged: &Expectation) -> String {
     let mark = if judged.held { "held" } else { "MISSED" };
     format!("{} {}: {} ({mark})", judged.name, judged.bound, measured_in(record, judged))
 }
@@ -86,9 +86,9 @@ pub fn cause(record: &RunRecord) -> String {
     let fired = record.faults.iter().filter(|fault| fault.fired > 0 && !fault.is_action()).count() as u64;
     let actions = record.faults.iter().filter(|fault| fault.is_action()).count() as u64;
     let hostile = record.nodes.iter().filter(|node| node.behaviour != "honest").count() as u64;
-    let struck = (fired > 0).then(|| format!("{} injected", several(fired, "fault")));
-    let lied = (hostile > 0).then(|| format!("{} violated the protocol", several(hostile, "node")));
-    let acted = (actions > 0).then(|| format!("{} taken", several(actions, "operator action")));
+    let struck = (fired > 0).then(|| format!("{} injected", pluralise(fired, "fault")));
+    let lied = (hostile > 0).then(|| format!("{} violated the protocol", pluralise(hostile, "node")));
+    let acted = (actions > 0).then(|| format!("{} taken", pluralise(actions, "operator action")));
     let went: Vec<String> = struck.into_iter().chain(lied).chain(acted).collect();
     let went = if went.is_empty() { "No fault was injected.".into() } else { sentence(&went.join(", and ")) };
     let has_entries = record.has_entries();
@@ -102,7 +102,7 @@ pub fn cause(record: &RunRecord) -> String {
     };
     let intact = if has_entries { "and no write to a document lost" } else { "none lost" };
     let kept = summary::losses(record).unwrap_or_else(|| {
-        format!("{} acknowledged, {intact}", several(record.writes.acknowledged, "write"))
+        format!("{} acknowledged, {intact}", pluralise(record.writes.acknowledged, "write"))
     });
     let kept = format!(" {kept}.");
     went + &settled + &kept + &filled(record)
@@ -117,7 +117,7 @@ fn filled(record: &RunRecord) -> String {
         [] => String::new(),
         [(at, name)] => format!(" The disk of {name} was full from {} on.", time(*at)),
         [(at, name), rest @ ..] => {
-            let more = several(rest.len() as u64, "disk");
+            let more = pluralise(rest.len() as u64, "disk");
             format!(" The disk of {name} was full from {} on, and {more} later.", time(*at))
         }
     }
@@ -149,7 +149,7 @@ fn violated(record: &RunRecord, violation: &Violation) -> String {
 
 /// Describes a fault: `partition (halves: east | west)`, or `restart at node-0` if it has no details beyond its kind.
 pub fn fault(record: &RunRecord, fault: &FaultRecord) -> String {
-    let what = what(record, fault);
+    let what = describe_fault(record, fault);
     match what.strip_prefix(&fault.kind.replace('-', " ")) {
         Some(whom) if whom.is_empty() || whom.starts_with([' ', ',', ';']) => format!("{}{whom}", fault.kind),
         _ => format!("{} ({what})", fault.kind),
@@ -158,8 +158,7 @@ pub fn fault(record: &RunRecord, fault: &FaultRecord) -> String {
 
 /// Describes a fault and the affected nodes: its own description if that adds to the kind, otherwise the kind and the
 /// node names.
-#[doc(alias = "describe_fault")]
-pub fn what(record: &RunRecord, fault: &FaultRecord) -> String {
+pub fn describe_fault(record: &RunRecord, fault: &FaultRecord) -> String {
     let kind = fault.kind.replace('-', " ");
     if !fault.words.is_empty() && fault.words.replace('-', " ") != kind {
         return fault.words.clone();
@@ -177,8 +176,7 @@ pub fn what(record: &RunRecord, fault: &FaultRecord) -> String {
 }
 
 /// Describes a fault's effect: `518 commits refused`, `1 process killed`.
-#[doc(alias = "fault_effect")]
-pub fn did(fault: &FaultRecord) -> String {
+pub fn fault_effect(fault: &FaultRecord) -> String {
     if fault.fired != 1 {
         return format!("{} {}", count(fault.fired), fault.counted);
     }
@@ -306,7 +304,7 @@ mod tests {
     fn a_missed_expectation_is_reported_with_its_measured_value() {
         let mut record = super::super::sample::violated();
         let name = "converges_within".to_owned();
-        record.expectations = vec![Judged {
+        record.expectations = vec![Expectation {
             name: name.clone(),
             bound: "at most 1s".into(),
             measured: Some("5244730us".into()),
@@ -393,9 +391,12 @@ mod tests {
         full.words = "disk full".into();
         full.spans = record.faults[1].spans.clone();
         assert_eq!(fault(&record, &full), "disk-full at west-1");
-        assert_eq!((did(&full), did(&record.faults[1])), ("1 commit refused".into(), "3 writes lost".into()));
+        assert_eq!(
+            (fault_effect(&full), fault_effect(&record.faults[1])),
+            ("1 commit refused".into(), "3 writes lost".into())
+        );
         full.counted = "processes killed".into();
-        assert_eq!(did(&full), "1 process killed");
+        assert_eq!(fault_effect(&full), "1 process killed");
         record.faults[0].words = "halves: east | west".into();
         assert_eq!(fault(&record, &record.faults[0]), "partition (halves: east | west)");
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use crate::record::data::Step;
-use crate::record::{Judged, Missed, RunRecord, Violation, Waited};
+use crate::record::{Expectation, Missed, RunRecord, Violation, Waited};
 use crate::report::descriptions;
 use crate::scenario::formatting;
 
@@ -72,8 +72,8 @@ fn violations(record: &RunRecord, out: &mut String) {
 }
 
 /// The failed expectation behind a violation, if any. It applies to the whole run and has no time.
-fn expectation<'a>(record: &'a RunRecord, violation: &Violation) -> Option<&'a Judged> {
-    let missed = |judged: &&Judged| judged.name == violation.name && !judged.held;
+fn expectation<'a>(record: &'a RunRecord, violation: &Violation) -> Option<&'a Expectation> {
+    let missed = |judged: &&Expectation| judged.name == violation.name && !judged.held;
     record.expectations.iter().find(missed).filter(|_| violation.property.is_none())
 }
 
@@ -98,7 +98,7 @@ fn lost_with_disks(record: &RunRecord, listed: &[Step], out: &mut String) {
         let _ = writeln!(
             out,
             "\nlost with a disk: {}",
-            formatting::several(all, super::summary::acknowledged(record).1)
+            formatting::pluralise(all, super::summary::acknowledged(record).1)
         );
     }
     for Step { at_us, node, text } in listed.iter().take(LINES_MAX) {
@@ -114,7 +114,7 @@ fn taken(record: &RunRecord, fates: &crate::record::data::Fates, out: &mut Strin
         let _ = writeln!(
             out,
             "\ndropped, hidden or erased: {}",
-            formatting::several(fates.taken(), "acknowledged change")
+            formatting::pluralise(fates.taken(), "acknowledged change")
         );
     }
     for Step { at_us, node, text } in fates.listed.iter().take(LINES_MAX) {
@@ -167,7 +167,7 @@ fn waited(record: &RunRecord, out: &mut String) {
             "  {} waited up to {} for {}, since {} ({})",
             record.node_name(waited.node),
             formatting::time(waited.longest_us),
-            formatting::several(waited.late, "change"),
+            formatting::pluralise(waited.late, "change"),
             formatting::time(waited.since_us),
             descriptions::because(record, waited.fault),
         );

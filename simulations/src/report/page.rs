@@ -219,7 +219,7 @@ fn invariants(record: &RunRecord, out: &mut String) {
         let path = |key: &str| format!("/properties/{index}/{key}");
         let (class, result) = if property.was_checked() {
             let checks =
-                number(&path("checks"), property.checks, formatting::several(property.checks, "check"));
+                number(&path("checks"), property.checks, formatting::pluralise(property.checks, "check"));
             let violations =
                 number(&path("violations"), property.violations, formatting::count(property.violations));
             let class = if property.violations == 0 { "held" } else { "violated" };

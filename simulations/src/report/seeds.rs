@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::{data, summary};
 use crate::record::RunRecord;
 use crate::record::data::{Data, Final, SUMMARY_ITEMS_MAX, cut};
-use crate::scenario::formatting::{count, several};
+use crate::scenario::formatting::{count, pluralise};
 
 /// Most outcomes that are listed.
 const OUTCOMES_MAX: usize = 20;
@@ -22,7 +22,7 @@ pub(crate) fn lines<'a>(runs: impl IntoIterator<Item = &'a RunRecord>) -> Vec<(&
     let mut lines = outcomes(&runs);
     let losing = Vec::from_iter(runs.iter().filter(|(run, _)| summary::gone(run) > 0));
     if let Some((worst, _)) = losing.iter().min_by_key(|(run, _)| Reverse(summary::gone(run))) {
-        let share = format!("{} of {}", losing.len(), several(runs.len() as u64, "run"));
+        let share = format!("{} of {}", losing.len(), pluralise(runs.len() as u64, "run"));
         let most = summary::losses(worst).unwrap_or_default();
         lines.push(("lost", format!("{share} lost writes; the worst had {most} (seed {})", worst.seed)));
     }
@@ -60,13 +60,13 @@ fn outcomes(runs: &[Run<'_>]) -> Vec<(&'static str, String)> {
         );
     }
     let differs = |document: &&Final| all.iter().any(|((_, data), _)| !data.documents.contains(document));
-    let mut lines = vec![("outcomes", several(all.len() as u64, "distinct outcome"))];
+    let mut lines = vec![("outcomes", pluralise(all.len() as u64, "distinct outcome"))];
     for ((run, data), times) in all.iter().take(OUTCOMES_MAX) {
         let example = data.documents.iter().take(SUMMARY_ITEMS_MAX).find(differs);
         let example = example.map(|it| format!(": {} {}", it.name, cut(&it.value, VALUE_CHARS_MAX)));
         lines.push((
             "",
-            format!("{}, such as seed {}{}", several(*times, "run"), run.seed, example.unwrap_or_default()),
+            format!("{}, such as seed {}{}", pluralise(*times, "run"), run.seed, example.unwrap_or_default()),
         ));
     }
     if all.len() > OUTCOMES_MAX {

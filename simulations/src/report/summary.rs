@@ -5,7 +5,7 @@
 
 use crate::record::data::Fates;
 use crate::record::{RunRecord, Verdict};
-use crate::scenario::formatting::{count, several};
+use crate::scenario::formatting::{count, pluralise};
 
 /// The count of each verdict: `4 of 8 runs held, 4 violated`.
 pub(crate) fn verdicts<'a>(runs: impl IntoIterator<Item = &'a RunRecord>) -> String {
@@ -14,7 +14,7 @@ pub(crate) fn verdicts<'a>(runs: impl IntoIterator<Item = &'a RunRecord>) -> Str
     let others = [(Verdict::Violated, "violated"), (Verdict::Undecided, "could not tell")]
         .map(|(verdict, words)| (number(verdict) > 0).then(|| format!(", {} {words}", number(verdict))));
     let others = String::from_iter(others.into_iter().flatten());
-    format!("{} of {} held{others}", number(Verdict::Held), several(all.len() as u64, "run"))
+    format!("{} of {} held{others}", number(Verdict::Held), pluralise(all.len() as u64, "run"))
 }
 
 fn fates(record: &RunRecord) -> Option<&Fates> {
@@ -47,7 +47,7 @@ pub(crate) fn losses(record: &RunRecord) -> Option<String> {
     let mut kinds = kinds.into_iter().filter(|(number, _)| *number > 0);
     let (number, how) = kinds.next()?;
     let rest = kinds.next().map(|(number, how)| format!(", and {} {how}", count(number)));
-    Some(format!("{} of {} {how}{}", count(number), several(all, noun), rest.unwrap_or_default()))
+    Some(format!("{} of {} {how}{}", count(number), pluralise(all, noun), rest.unwrap_or_default()))
 }
 
 /// The answers to the writes: `66 of 70 acknowledged, 4 refused`.
@@ -59,11 +59,11 @@ pub(crate) fn writes(record: &RunRecord) -> String {
     let changes = match acknowledged(record).0 {
         all if gone(record) == 0 || all == writes.acknowledged => String::new(),
         all if all < writes.acknowledged => {
-            format!("; entries and equal values aside, they made {}", several(all, "change"))
+            format!("; entries and equal values aside, they made {}", pluralise(all, "change"))
         }
         all => format!(
             "; {} with each document of a transaction and the writes of revoked hosts",
-            several(all, "change")
+            pluralise(all, "change")
         ),
     };
     format!("{} of {} acknowledged{others}{changes}", count(writes.acknowledged), count(writes.asked))

@@ -107,7 +107,7 @@ pub(super) fn summary_cells(rows: &[Row]) -> Vec<Vec<String>> {
             time_or_never(row.convergence_max_us),
             formatting::count(row.conflicts),
             formatting::bytes(row.bytes),
-            formatting::several(row.failed_assertions, "run"),
+            formatting::pluralise(row.failed_assertions, "run"),
         ]
     })
 }

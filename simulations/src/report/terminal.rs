@@ -22,9 +22,8 @@ pub enum Colour {
 }
 
 /// The files written for a run, as a command and a path that can be pasted into a shell.
-#[doc(alias = "output_files")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Kept {
+pub struct OutputFiles {
     /// The command that explains it, if it was stored.
     pub explain: Option<String>,
     /// Its HTML report, if one was made.
@@ -32,18 +31,17 @@ pub struct Kept {
 }
 
 /// Sanitises `text` by replacing control characters other than newlines, and bidirectional controls. Runs and scenarios may be untrusted.
-#[doc(alias = "sanitise")]
-pub fn harmless(text: &str) -> String {
+pub fn sanitise(text: &str) -> String {
     text.replace(|c: char| starling_api::command::is_terminal_control(c) && c != '\n', "\u{fffd}")
 }
 
 /// Formats the summary of several runs. `kept` lists the files written for each.
-pub fn summary(records: &[RunRecord], kept: &[Kept], colour: Colour) -> String {
+pub fn summary(records: &[RunRecord], kept: &[OutputFiles], colour: Colour) -> String {
     let mut out = String::new();
     let _ = writeln!(out, "{}  {}", badge(super::verdict(records), colour), summary::verdicts(records));
     let few = records.len() <= RUNS_SHOWN_MAX;
     let is_shown = |record: &RunRecord| few || record.verdict != Verdict::Held;
-    let none = Kept::default();
+    let none = OutputFiles::default();
     let with_files =
         || records.iter().enumerate().map(|(place, record)| (record, kept.get(place).unwrap_or(&none)));
     for (record, kept) in with_files().filter(|(record, _)| is_shown(record)) {
@@ -73,7 +71,7 @@ pub fn summary(records: &[RunRecord], kept: &[Kept], colour: Colour) -> String {
 }
 
 /// Prints the `explain` command and the report's path.
-fn files(kept: &Kept, note: &str, out: &mut String) {
+fn files(kept: &OutputFiles, note: &str, out: &mut String) {
     if let Some(command) = &kept.explain {
         line(out, "explain", command);
     }
@@ -100,7 +98,7 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
         out,
         "{}  {}  seed {}  {}",
         badge(record.verdict, colour),
-        harmless(&record.scenario).replace('\n', " "),
+        sanitise(&record.scenario).replace('\n', " "),
         record.seed,
         descriptions::verdict(record),
     );
@@ -125,7 +123,7 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
         let drawn = if fault.drawn { ", drawn" } else { "" };
         let did = match fault.fired {
             0 => "NEVER FIRED".to_owned(),
-            _ => descriptions::did(fault),
+            _ => descriptions::fault_effect(fault),
         };
         line(out, "fault", &format!("{}{drawn}: {did}", descriptions::fault(record, fault)));
     }
@@ -144,7 +142,7 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
         } else {
             "about other features"
         };
-        let invariants = formatting::several(unchecked.len() as u64, "invariant");
+        let invariants = formatting::pluralise(unchecked.len() as u64, "invariant");
         line(out, "skipped", &format!("not checked: {invariants} {reason}"));
     } else if !unchecked.is_empty() {
         line(out, "skipped", &format!("not checked: {}", unchecked.join(", ")));
@@ -177,13 +175,13 @@ fn measurements(record: &RunRecord, out: &mut String) {
         formatting::time(took.virtual_us),
         formatting::time(took.real_us),
         formatting::count(speed),
-        formatting::several(took.events, "event"),
+        formatting::pluralise(took.events, "event"),
     );
     line(out, "time", &text);
 }
 
 fn line(out: &mut String, name: &str, text: &str) {
-    let _ = writeln!(out, "  {name:<9} {}", harmless(text));
+    let _ = writeln!(out, "  {name:<9} {}", sanitise(text));
 }
 
 /// Sums up the runs of each scenario.
@@ -215,10 +213,10 @@ fn table(records: &[RunRecord], out: &mut String) {
         };
         let conflicts = runs.iter().filter_map(|record| Some(record.data.as_ref()?.conflicts_total)).max();
         let conflicts = conflicts
-            .map(|most| format!(", at most {}", formatting::several(most, "conflict")))
+            .map(|most| format!(", at most {}", formatting::pluralise(most, "conflict")))
             .unwrap_or_default();
         let _ =
-            writeln!(out, "  {:<width$}  {held} of {} held, {spread}{conflicts}", harmless(name), runs.len());
+            writeln!(out, "  {:<width$}  {held} of {} held, {spread}{conflicts}", sanitise(name), runs.len());
         seeds::lines(runs.iter().copied()).iter().for_each(|(label, text)| line(out, label, text));
         let caveats = BTreeSet::from_iter(runs.iter().flat_map(|record| coverage::caveats(record)));
         caveats.iter().for_each(|(label, text)| line(out, label, text));
@@ -250,12 +248,13 @@ mod tests {
 
     #[test]
     fn saved_files_are_listed_with_the_explain_command() {
-        let kept = Kept { explain: Some("sim explain a-7.json".into()), page: Some("a-7.html".into()) };
+        let kept =
+            OutputFiles { explain: Some("sim explain a-7.json".into()), page: Some("a-7.html".into()) };
         let text = summary(&[violated()], std::slice::from_ref(&kept), Colour::Off);
         assert!(text.contains("explain   sim explain a-7.json\n  report    a-7.html\n"), "{text}");
         assert!(summary(&[held()], &[], Colour::Off).contains("--out DIR"));
         let many = vec![held(); 9];
-        let mut files = vec![Kept::default(); 8];
+        let mut files = vec![OutputFiles::default(); 8];
         files.push(kept);
         let text = summary(&many, &files, Colour::Off);
         assert!(text.contains("report    a-7.html  (seed 7, the worst run)"), "{text}");

@@ -6,12 +6,12 @@ use super::run::Run;
 use crate::checks::expectations::{at_least, at_most};
 use crate::checks::fleet::Fleet;
 use crate::checks::pruning::Pruning;
-use crate::record::{Judged, Propagation};
+use crate::record::{Expectation, Propagation};
 use crate::scenario::{Expect, Span};
 
 impl Run<'_> {
     /// Evaluates every expectation of the scenario.
-    pub(super) fn expectations(&self, converged: Option<u64>, propagation: &Propagation) -> Vec<Judged> {
+    pub(super) fn expectations(&self, converged: Option<u64>, propagation: &Propagation) -> Vec<Expectation> {
         let expect = &self.fleet.scenario.expect;
         let arrivals = self.arrivals_expected(expect, converged.map(Span), propagation);
         let costs = self.costs_expected(expect);
@@ -25,7 +25,7 @@ impl Run<'_> {
         expect: &Expect,
         converged: Option<Span>,
         propagation: &Propagation,
-    ) -> [Option<Judged>; 4] {
+    ) -> [Option<Expectation>; 4] {
         let p99 = propagation.points.iter().find(|point| point.share >= 0.99).map(|point| Span(point.us));
         [
             expect.converges_within.map(|bound| at_most("converges_within", bound, converged)),
@@ -36,7 +36,7 @@ impl Run<'_> {
             expect.writes_accepted_min.map(|bound| {
                 let (asked, accepted) = self.tally.fair;
                 let share = if asked == 0 { 0.0 } else { accepted as f64 / asked as f64 };
-                Judged {
+                Expectation {
                     measured: Some(format!("{share:.4}")),
                     ..at_least("writes_accepted_min", bound, share)
                 }
@@ -46,9 +46,9 @@ impl Run<'_> {
     }
 
     /// Expectations on traffic, queues and memory.
-    fn costs_expected(&self, expect: &Expect) -> [Option<Judged>; 5] {
+    fn costs_expected(&self, expect: &Expect) -> [Option<Expectation>; 5] {
         let traffic = self.fleet.world.traffic();
-        let bytes = |name, bound: u64, measured| Judged {
+        let bytes = |name, bound: u64, measured| Expectation {
             bound: format!("at most {bound} bytes"),
             ..at_most(name, bound, Some(measured))
         };
@@ -59,12 +59,12 @@ impl Run<'_> {
             expect.redundancy_max.map(|bound| {
                 let share = traffic.redundant as f64 / (traffic.useful.max(1)) as f64;
                 let measured = Some(format!("{share:.3}"));
-                Judged { measured, ..at_most("redundancy_max", bound, Some(share)) }
+                Expectation { measured, ..at_most("redundancy_max", bound, Some(share)) }
             }),
             expect.idle_bytes_per_second_max.map(|bound| {
                 let rate = self.checks.traffic.idle_rate(&self.fleet);
                 let measured = rate.map(|rate| format!("{rate:.1}"));
-                Judged { measured, ..at_most("idle_bytes_per_second_max", bound, rate) }
+                Expectation { measured, ..at_most("idle_bytes_per_second_max", bound, rate) }
             }),
             expect.queue_max.map(|bound| at_most("queue_max", bound, Some(inbox))),
             expect.orphan_bytes_max.map(|bound| bytes("orphan_bytes_max", bound.0, orphans)),
@@ -72,7 +72,7 @@ impl Run<'_> {
     }
 
     /// Expectations on protocol violations and failure detection.
-    fn reports_expected(&self, expect: &Expect) -> [Option<Judged>; 5] {
+    fn reports_expected(&self, expect: &Expect) -> [Option<Expectation>; 5] {
         let charged = |honest: bool| -> u64 {
             let all = self.fleet.offences.iter();
             let meant =

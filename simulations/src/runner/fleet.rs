@@ -7,7 +7,7 @@ use starling_crdt::store::{Store, WriteBatch};
 
 use crate::scenario::fleet::DiskKind as PlannedDisk;
 use crate::scenario::network::{REGIONS, Topology};
-use crate::scenario::rng::{Chance, Draws, Purpose};
+use crate::scenario::rng::{Purpose, RandomSource, RandomStream};
 use crate::scenario::selector::some_of;
 use crate::scenario::{Profile, Region, Scenario, Selector};
 use crate::world::WorldSetup;
@@ -33,7 +33,7 @@ pub(super) fn setup<'a>(
     further: impl Fn(usize) -> Vec<&'a WriteBatch>,
     seed: u64,
 ) -> Result<WorldSetup, String> {
-    let chance = Chance::new(seed);
+    let chance = RandomSource::new(seed);
     let plans = scenario.nodes();
     let regions = regions(scenario);
     let behind_nat = scenario.behind_nat();
@@ -88,7 +88,7 @@ pub(crate) fn regions(scenario: &Scenario) -> Vec<Region> {
 }
 
 /// The seed nodes of each node.
-pub(crate) fn topology(scenario: &Scenario, behind_nat: &[bool], chance: &Chance) -> Vec<Vec<usize>> {
+pub(crate) fn topology(scenario: &Scenario, behind_nat: &[bool], chance: &RandomSource) -> Vec<Vec<usize>> {
     let plans = scenario.nodes();
     let count = plans.len();
     let mut known: Vec<Vec<usize>> = vec![Vec::new(); count];
@@ -129,7 +129,7 @@ pub(crate) fn topology(scenario: &Scenario, behind_nat: &[bool], chance: &Chance
 
 /// Gives each node up to `degree` seeds. A ring in random order keeps the fleet connected, and the other seeds are
 /// random.
-fn add_random_seeds(known: &mut [Vec<usize>], degree: usize, draws: &mut Draws) {
+fn add_random_seeds(known: &mut [Vec<usize>], degree: usize, draws: &mut RandomStream) {
     let count = known.len();
     let mut order: Vec<usize> = (0..count).collect();
     draws.shuffle(&mut order);
@@ -150,10 +150,10 @@ fn add_random_seeds(known: &mut [Vec<usize>], degree: usize, draws: &mut Draws) 
 }
 
 /// Returns the distinct link types, and the type index of each ordered pair of nodes.
-pub(crate) fn links(scenario: &Scenario, regions: &[Region], chance: &Chance) -> (Vec<Link>, Vec<u16>) {
+pub(crate) fn links(scenario: &Scenario, regions: &[Region], chance: &RandomSource) -> (Vec<Link>, Vec<u16>) {
     let count = regions.len();
     let plans = &scenario.network.links;
-    let members = |selector: &Selector, draws: &mut Draws| {
+    let members = |selector: &Selector, draws: &mut RandomStream| {
         let mut selected = selector.candidates(scenario);
         some_of(&mut selected, selector, draws);
         let mut is_member = vec![false; count];
@@ -207,7 +207,7 @@ mod tests {
                     [expect]\nno_lost_writes = true\n";
         let loaded = crate::scenario::load_text("s.toml", text, None);
         let scenario = loaded.unwrap_or_else(|found| panic!("{found:#?}")).scenario;
-        let drawn = |seed: u64| links(&scenario, &[Region::Europe; 4], &Chance::new(seed)).1;
+        let drawn = |seed: u64| links(&scenario, &[Region::Europe; 4], &RandomSource::new(seed)).1;
         let drawn: BTreeSet<Vec<u16>> = (1..=60).map(drawn).collect();
         assert_eq!(drawn.len(), 4, "each of the nodes has the bad line at some time");
     }

@@ -5,8 +5,8 @@ mod partitions;
 
 use super::run::{Agenda, Run};
 use crate::scenario::FaultKind;
-use crate::world::faults::added;
-use crate::world::process::Death;
+use crate::world::faults::impairment;
+use crate::world::process::Termination;
 use crate::world::queue::SECOND;
 
 impl Run<'_> {
@@ -79,7 +79,7 @@ impl Run<'_> {
         let kind = self.fleet.faults[fault].kind.clone();
         if let FaultKind::Partition(partition) = &kind {
             self.begin_partition(fault, time, partition);
-        } else if let Some(added) = added(&kind) {
+        } else if let Some(added) = impairment(&kind) {
             let handle =
                 self.fleet.world.impair(fault, self.fleet.faults[fault].occurrences[time].links(), added);
             self.injected.handles.insert((fault, time, usize::MAX), handle);
@@ -96,7 +96,7 @@ impl Run<'_> {
         let kind = self.fleet.faults[fault].kind.clone();
         match &kind {
             FaultKind::Partition(partition) => self.end_partition(fault, time, partition),
-            kind if added(kind).is_some() => {
+            kind if impairment(kind).is_some() => {
                 if let Some(handle) = self.injected.handles.remove(&(fault, time, usize::MAX)) {
                     self.fleet.world.take_from_links(handle);
                 }
@@ -132,7 +132,7 @@ impl Run<'_> {
     pub(super) fn heal_faults(&mut self) {
         let handles: Vec<u64> = std::mem::take(&mut self.injected.handles).into_values().collect();
         for handle in handles {
-            self.fleet.world.mend(handle);
+            self.fleet.world.heal(handle);
             self.fleet.world.take_from_links(handle);
         }
         let now = self.fleet.world.now();
@@ -151,7 +151,7 @@ impl Run<'_> {
             self.fleet.world.io_errors(node, None);
             self.fleet.world.fill_disk(node, None);
             if self.fleet.world.kill_pending(node) {
-                self.fleet.world.end(node, Death::Unsynced);
+                self.fleet.world.end(node, Termination::Unsynced);
             }
             if !self.fleet.world.node(node).runs() {
                 self.fleet.harm.note(node, now);

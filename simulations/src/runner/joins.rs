@@ -64,7 +64,7 @@ impl Run<'_> {
         let reissued = self.commands.secret.clone();
         for space in spaces.iter().map(|space| &self.fleet.spaces[*space]) {
             let space = reissued.as_deref().filter(|new| new.id == space.id).unwrap_or(space);
-            let ticket = Box::new(space.ticket_of(self.fleet.world.stands_at(node)).clone());
+            let ticket = Box::new(space.ticket_of(self.fleet.world.position_of(node)).clone());
             let host = self.fleet.world.node(node);
             let Some(mut copy) = host.copy.filter(|_| space.id == self.fleet.founding.space) else {
                 self.fleet.world.submit(node, LocalRequest::Join { ticket, awaited: None });

@@ -1,6 +1,6 @@
 //! Hands the events of the simulated world to the oracle and the checks.
 
-use starling_crdt::replica::Note;
+use starling_crdt::replica::LogEvent;
 use starling_crdt::store::StoreError;
 
 use super::erasing::REPEAT_AFTER;
@@ -8,7 +8,7 @@ use super::retention::Due;
 use super::run::{Agenda, Run};
 use crate::checks::application::{note_entries, note_value};
 use crate::checks::freshness::check_holds_needed;
-use crate::checks::oracle::anomaly::Wrong;
+use crate::checks::oracle::anomaly::Anomaly;
 use crate::checks::oracle::chunk::Hash;
 use crate::checks::properties::{self, Property};
 use crate::checks::pruning::views::check_reported_change;
@@ -91,7 +91,7 @@ impl Run<'_> {
             }
             Observation::Ended { node } => self.journal.stopped(seen.at, *node),
             // Record a full disk before the refusals that it causes, or they would count as violations.
-            Observation::Noted { node, note: Note::StoreFault { error: StoreError::Full } } => {
+            Observation::Noted { node, note: LogEvent::StoreFault { error: StoreError::Full } } => {
                 self.fleet.note_full_disk(*node, seen.at);
             }
             _ => {}
@@ -191,10 +191,10 @@ impl Run<'_> {
                 self.checks.presences.process_ended(&self.fleet, at, node);
                 self.abandon_own_write(node);
             }
-            Observation::Noted { node, note: Note::Fork { document, author, seq, .. } } => {
+            Observation::Noted { node, note: LogEvent::Fork { document, author, seq, .. } } => {
                 let Some(author) = self.fleet.world.nodes_of(author).next() else { return };
                 let wrong =
-                    Wrong::Forked { author, actor: None, document: document.as_str().to_owned(), seq };
+                    Anomaly::Forked { author, actor: None, document: document.as_str().to_owned(), seq };
                 self.findings.record(check_anomalies(&self.fleet, node, vec![wrong]), &self.fleet);
             }
             Observation::Stepped { node, inputs, effects } => {

@@ -15,7 +15,7 @@ use crate::checks::pruning::archiving::note_incident;
 use crate::record::{FaultRecord, FaultSpan};
 use crate::scenario::rng::Purpose;
 use crate::world::link::ppm;
-use crate::world::process::Death;
+use crate::world::process::Termination;
 use crate::world::queue::{SECOND, Time};
 use crate::world::workload;
 
@@ -100,7 +100,7 @@ impl Run<'_> {
             }
             Due::PowerOn(node) => {
                 if self.fleet.world.kill_pending(node) {
-                    self.fleet.world.end(node, Death::Unsynced);
+                    self.fleet.world.end(node, Termination::Unsynced);
                 }
                 self.fleet.harm.end(node, now);
                 self.start(node);
@@ -210,7 +210,12 @@ impl Run<'_> {
             self.fleet.harm.begin(node);
             self.fleet.health.disturb();
             // It belongs to no `[[fault]]`.
-            self.fleet.world.kill_in_io(node, draws.between(1, CUT_OPERATIONS), usize::MAX, Death::Torn);
+            self.fleet.world.kill_in_io(
+                node,
+                draws.between(1, CUT_OPERATIONS),
+                usize::MAX,
+                Termination::Torn,
+            );
             self.schedule(now + DOWN, Agenda::Retention(Due::PowerOn(node)));
         }
     }

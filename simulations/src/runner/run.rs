@@ -250,7 +250,7 @@ impl<'a> Run<'a> {
     pub(super) fn finish(mut self, scenario_toml: &str, began: Instant) -> RunRecord {
         let mut pace = Pace::default();
         loop {
-            let goes_on = match self.fleet.world.go_on() {
+            let goes_on = match self.fleet.world.advance() {
                 Progress::Inside => true,
                 Progress::Nothing => break,
                 Progress::Agenda(number) => {
@@ -280,14 +280,14 @@ impl<'a> Run<'a> {
         if now >= pace.span.0 + STORM_SPAN {
             pace.span = (now, events, writes);
         }
-        let talk = quiescence::Talk {
+        let talk = quiescence::Activity {
             events: events - pace.span.1,
             seconds: STORM_SPAN / SECOND,
             nodes: self.fleet.world.nodes().len() as u64,
             writes: writes - pace.span.2,
         };
         if events - pace.moment.1 > MOMENT_EVENTS_MAX {
-            self.findings.record(properties::panics::stands_still(now).into(), &self.fleet);
+            self.findings.record(properties::panics::livelock(now).into(), &self.fleet);
         } else if let Some(found) = quiescence::storm(&talk) {
             self.findings.record(found.into(), &self.fleet);
         } else if events > EVENTS_MAX {

@@ -31,7 +31,7 @@ impl Run<'_> {
         self.samples.lag.at_us.push(at_us);
         let mut missing_all = 0;
         let mut resources =
-            Resources { at_us, frames: self.fleet.world.frames_under_way(), ..Resources::default() };
+            Resources { at_us, frames: self.fleet.world.frames_in_flight(), ..Resources::default() };
         for node in 0..self.fleet.world.nodes().len() {
             let runs = self.fleet.world.node(node).runs();
             let missing = if self.fleet.retention.is_on() {
@@ -60,7 +60,7 @@ impl Run<'_> {
     /// Checks a node's resource use against its limits and adds it to the fleet's totals.
     fn note_use(&mut self, node: usize, all: &mut Resources) {
         let memory = self.fleet.world.node(node).memory();
-        let most = self.fleet.world.most(node);
+        let most = self.fleet.world.peak(node);
         let views = memory.histories + memory.views;
         let used = bounds::Use { inbox: most.inputs, orphans: most.orphans, views };
         self.findings.count_checks(Property::BoundedResources, 1);

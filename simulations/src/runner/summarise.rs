@@ -134,7 +134,7 @@ fn coverage(fleet: &Fleet<'_>) -> Coverage {
 /// Adds each clone to its original's side in the recorded partitions.
 fn put_twins_on_sides(fleet: &mut Fleet<'_>) {
     for twin in fleet.plans.len()..fleet.world.nodes().len() {
-        let node = fleet.world.stands_at(twin) as u32;
+        let node = fleet.world.position_of(twin) as u32;
         let sides = fleet.bands.iter_mut().flat_map(|band| &mut band.sides);
         sides.filter(|side| side.contains(&node)).for_each(|side| side.push(twin as u32));
     }
@@ -223,7 +223,7 @@ fn fault_words(fleet: &Fleet<'_>, number: usize) -> String {
             format!("power cut{target_words}: disk operation {step} did not come in time ({waited} at most)")
         }
         FaultKind::KillInIo { .. } | FaultKind::TornWrite if unmet > 0 => {
-            let times = formatting::several(unmet, "time");
+            let times = formatting::pluralise(unmet, "time");
             format!(
                 "{words}{target_words}; {times} no such operation came in time ({waited} at most) and the power was cut"
             )
@@ -239,7 +239,7 @@ fn propagation(fleet: &Fleet<'_>) -> Propagation {
 
 /// Describes one occurrence of a fault, with the given partition sides.
 pub(super) fn describe_occurrence(fleet: &Fleet<'_>, fault: usize, sides: &[Vec<usize>]) -> String {
-    faults::words(&fleet.faults[fault].kind, sides, |nodes| fleet.named(nodes))
+    faults::describe(&fleet.faults[fault].kind, sides, |nodes| fleet.named(nodes))
 }
 
 /// The distribution of sorted delivery times.

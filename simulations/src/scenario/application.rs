@@ -16,7 +16,7 @@ use starling_crdt::document::{Edit, Json, body};
 use starling_crdt::protocol::entry::Put;
 
 use super::layout::NODE;
-use super::tree::{self, Complaint, Node};
+use super::tree::{self, Diagnostic, Node};
 use super::{NodePlan, Selector, Span};
 use crate::scenario::formatting::time;
 
@@ -339,7 +339,7 @@ pub(super) fn add_defaults(file: &mut Node) {
 }
 
 /// Replaces the `file` of each `[[data]]` with its contents, so that a saved run needs no other file.
-pub(super) fn embed_data(file: &mut Node, found: &mut Vec<Complaint>) {
+pub(super) fn embed_data(file: &mut Node, found: &mut Vec<Diagnostic>) {
     let tree::Value::Table(members) = &mut file.value else { return };
     let Some((_, Node { value: tree::Value::List(tables), .. })) = members.get_mut("data") else { return };
     for Node { place, value } in tables {

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::rules::Rules;
-use super::tree::{Complaint, Node};
+use super::tree::{Diagnostic, Node};
 use super::{Role, Scenario, Selector, Span, Topology};
-use crate::scenario::rng::{Chance, Draws, Purpose};
+use crate::scenario::rng::{Purpose, RandomSource, RandomStream};
 
 /// The faults that a drill can have. Only the operator stops and starts processes.
 const FAULTS: [&str; 6] = ["partition", "loss", "burst", "slow", "narrow", "corrupt"];
@@ -165,8 +165,8 @@ impl Step {
         }
     }
 
-    pub(crate) fn draws(&self) -> Draws {
-        Chance::new(self.choice).stream(Purpose::Fault, 0, 0)
+    pub(crate) fn draws(&self) -> RandomStream {
+        RandomSource::new(self.choice).stream(Purpose::Fault, 0, 0)
     }
 }
 
@@ -278,7 +278,7 @@ pub(crate) fn first_impossible(scenario: &Scenario, steps: &[Step]) -> Option<(u
 }
 
 /// Returns every error in a scenario's drill keys.
-pub(super) fn lint(scenario: &Scenario, tree: &Node) -> Vec<Complaint> {
+pub(super) fn lint(scenario: &Scenario, tree: &Node) -> Vec<Diagnostic> {
     if !scenario.bootstrap {
         let used: [(&[&str], bool); 7] = [
             (&["busy"], scenario.busy),
@@ -314,7 +314,7 @@ pub(super) fn lint(scenario: &Scenario, tree: &Node) -> Vec<Complaint> {
 }
 
 /// Reports the settings that a drill would ignore or could not judge.
-fn unsupported(scenario: &Scenario, tree: &Node) -> Vec<Complaint> {
+fn unsupported(scenario: &Scenario, tree: &Node) -> Vec<Diagnostic> {
     let workload = &scenario.workload;
     let faults = format!("has only these faults: {}", FAULTS.join(", "));
     let is_allowed = |kind: &str| FAULTS.contains(&kind);

@@ -53,8 +53,7 @@ fn short(number: f64) -> String {
 }
 
 /// `1 node`, `2 nodes`.
-#[doc(alias = "pluralise")]
-pub fn several(count: u64, one: &str) -> String {
+pub fn pluralise(count: u64, one: &str) -> String {
     if count == 1 { format!("1 {one}") } else { format!("{} {one}s", self::count(count)) }
 }
 

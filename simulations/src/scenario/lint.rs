@@ -12,14 +12,14 @@ use super::events::{CommandKind, Retention};
 use super::fault::{DISK_KINDS, FLAPS_MAX, FaultKind, OCCURRENCES_MAX, Partition, Shape};
 use super::fleet::{DiskKind, Role};
 use super::network::{Latency, Topology};
-use super::rng::{Chance, Purpose};
+use super::rng::{Purpose, RandomSource};
 use super::shape::suggestion;
-use super::tree::{Complaint, Node};
+use super::tree::{Diagnostic, Node};
 use super::{Expect, Fault, NODES_MAX, Scenario, Selector, Span, Until};
 use starling_crdt::base::id::AuthorKey;
 
 /// Returns every error in a scenario whose keys, types and ranges are valid.
-pub(crate) fn lint(scenario: &Scenario, tree: &Node) -> Vec<Complaint> {
+pub(crate) fn lint(scenario: &Scenario, tree: &Node) -> Vec<Diagnostic> {
     let count: u64 = scenario.groups.iter().map(|group| u64::from(group.count)).sum();
     if count > u64::from(NODES_MAX) {
         // Stop here: the other checks visit each node, and a 1 MB file can declare millions.
@@ -53,7 +53,7 @@ struct Lint<'a> {
     known: BTreeSet<String>,
     /// Expected number of writes in the workloads checked so far.
     writes: f64,
-    found: Vec<Complaint>,
+    found: Vec<Diagnostic>,
 }
 
 impl Lint<'_> {
@@ -151,7 +151,7 @@ impl Lint<'_> {
         if let Err(error) = retention.policy(
             keepers
                 .into_iter()
-                .map(|keeper| AuthorKey(Chance::new(0).bytes(Purpose::Identity, keeper as u64, 0)))
+                .map(|keeper| AuthorKey(RandomSource::new(0).bytes(Purpose::Identity, keeper as u64, 0)))
                 .collect(),
         ) {
             self.complain(path, error.to_string());

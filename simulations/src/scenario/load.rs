@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 
 use super::network::Topology;
 use super::shape::{check, suggestion};
-use super::tree::{self, Complaint, Node, Place};
+use super::tree::{self, Diagnostic, Node, Position};
 use super::{Scenario, application, format, lint, shipped, verbatim};
 
 /// Maximum number of files in one chain of `extends`.
@@ -46,7 +46,7 @@ impl Loaded {
 ///
 /// # Errors
 /// Every error found, sorted by file and position.
-pub fn load(path: &Path) -> Result<Loaded, Vec<Complaint>> {
+pub fn load(path: &Path) -> Result<Loaded, Vec<Diagnostic>> {
     let label = path.to_string_lossy().into_owned();
     if !path.exists() {
         if let Some(shipped) = shipped::find(&label) {
@@ -54,7 +54,7 @@ pub fn load(path: &Path) -> Result<Loaded, Vec<Complaint>> {
         }
         let known = shipped::all().map(|shipped| shipped.name);
         let words = format!("no such file or built-in scenario{}", suggestion(&label, known));
-        return Err(vec![Place::start(&label).complain(words)]);
+        return Err(vec![Position::start(&label).complain(words)]);
     }
     let text = read_file(path, &label).map_err(|complaint| vec![complaint])?;
     load_text(&label, &text, Some(path))
@@ -64,7 +64,7 @@ pub fn load(path: &Path) -> Result<Loaded, Vec<Complaint>> {
 ///
 /// # Errors
 /// Every error found.
-pub fn load_text(label: &str, text: &str, path: Option<&Path>) -> Result<Loaded, Vec<Complaint>> {
+pub fn load_text(label: &str, text: &str, path: Option<&Path>) -> Result<Loaded, Vec<Diagnostic>> {
     let mut merged = extended(label, text, path).map_err(|complaint| vec![complaint])?;
     let mut found = Vec::new();
     application::add_defaults(&mut merged);
@@ -108,9 +108,9 @@ pub(crate) fn digest(toml: &str) -> String {
     Sha256::digest(toml).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-pub(super) fn read_file(path: &Path, label: &str) -> Result<String, Complaint> {
+pub(super) fn read_file(path: &Path, label: &str) -> Result<String, Diagnostic> {
     let cannot = |error: &dyn std::fmt::Display| {
-        Place::start(label).complain(format!("the file cannot be read: {error}"))
+        Position::start(label).complain(format!("the file cannot be read: {error}"))
     };
     // Bound the read itself: a device file reports size zero and may never end.
     let mut bytes = Vec::new();
@@ -123,7 +123,7 @@ pub(super) fn read_file(path: &Path, label: &str) -> Result<String, Complaint> {
 }
 
 /// Parses a file and merges it over the files that it extends.
-fn extended(label: &str, text: &str, path: Option<&Path>) -> Result<Node, Complaint> {
+fn extended(label: &str, text: &str, path: Option<&Path>) -> Result<Node, Diagnostic> {
     let mut layers = vec![tree::read(label, text)?];
     let mut here = path.map(Path::to_path_buf);
     let mut seen = BTreeSet::from([identity(label, here.as_deref())]);
@@ -155,11 +155,11 @@ fn extended(label: &str, text: &str, path: Option<&Path>) -> Result<Node, Compla
     }
     layers.iter_mut().for_each(super::shorthand::expand);
     let layered = layers.into_iter().rev().map(Node::without_extends).reduce(|base, own| own.over(base));
-    layered.ok_or_else(|| Place::start(label).complain("the file is empty"))
+    layered.ok_or_else(|| Position::start(label).complain("the file is empty"))
 }
 
 /// The position and value of a file's `extends` key.
-fn base_of(layer: Option<&Node>) -> Option<(Place, String)> {
+fn base_of(layer: Option<&Node>) -> Option<(Position, String)> {
     let node = layer?.member("extends")?;
     node.text().map(|base| (node.place.clone(), base.to_owned()))
 }
@@ -170,7 +170,7 @@ fn identity(label: &str, path: Option<&Path>) -> PathBuf {
 }
 
 /// Reads the pairs of a `file` topology, unless they are inline.
-fn read_pairs(scenario: &mut Scenario, merged: &Node, base: Option<&Path>, found: &mut Vec<Complaint>) {
+fn read_pairs(scenario: &mut Scenario, merged: &Node, base: Option<&Path>, found: &mut Vec<Diagnostic>) {
     let Topology::File { path, pairs } = &mut scenario.topology else { return };
     if !pairs.is_empty() {
         return;
@@ -192,7 +192,7 @@ fn read_pairs(scenario: &mut Scenario, merged: &Node, base: Option<&Path>, found
             [] => {}
             [a, b] => pairs.push(((*a).to_owned(), (*b).to_owned())),
             _ => {
-                let here = Place { file: label.as_str().into(), line: number + 1, column: 1 };
+                let here = Position { file: label.as_str().into(), line: number + 1, column: 1 };
                 found.push(here.complain("expected two node names separated by a space"));
             }
         }

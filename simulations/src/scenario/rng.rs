@@ -47,23 +47,22 @@ pub enum Purpose {
 
 /// The seeded source of all random streams in a run.
 #[derive(Clone, Copy, Debug)]
-#[doc(alias = "rng")]
-pub struct Chance {
+pub struct RandomSource {
     seed: u64,
 }
 
-impl Chance {
+impl RandomSource {
     /// Creates the source for a seed.
     pub fn new(seed: u64) -> Self {
         Self { seed }
     }
 
     /// Returns the stream for a key.
-    pub fn stream(&self, purpose: Purpose, node: u64, counter: u64) -> Draws {
+    pub fn stream(&self, purpose: Purpose, node: u64, counter: u64) -> RandomStream {
         let keyed = [purpose as u64, node, counter].iter().fold(finish(self.seed), |state, part| {
             finish(state.rotate_left(23) ^ part.wrapping_mul(0x9e37_79b9_7f4a_7c15))
         });
-        Draws(keyed)
+        RandomStream(keyed)
     }
 
     /// The first bytes of one key's stream.
@@ -81,14 +80,13 @@ fn finish(state: u64) -> u64 {
 
 /// A stream of random numbers (SplitMix64; Steele, Lea, Flood 2014).
 #[derive(Clone, Debug)]
-#[doc(alias = "random stream")]
-pub struct Draws(u64);
+pub struct RandomStream(u64);
 
 /// Quantiles of the exponential distribution with mean 1,024, at 0/16 to 15/16 and 255/256.
 const EXPONENTIAL: [u64; 17] =
     [0, 66, 137, 213, 295, 384, 481, 589, 710, 847, 1_004, 1_191, 1_420, 1_714, 2_129, 2_839, 5_678];
 
-impl Draws {
+impl RandomStream {
     /// The next 64 bits.
     #[expect(clippy::should_implement_trait, reason = "a stream of draws never ends, an iterator may")]
     pub fn next(&mut self) -> u64 {
@@ -153,20 +151,20 @@ mod tests {
 
     #[test]
     fn streams_with_different_keys_are_independent() {
-        let chance = Chance::new(7);
+        let chance = RandomSource::new(7);
         let first = chance.stream(Purpose::Loss, 3, 9).next();
         for (purpose, node, counter) in
             [(Purpose::Latency, 3, 9), (Purpose::Loss, 4, 9), (Purpose::Loss, 3, 10)]
         {
             assert_ne!(first, chance.stream(purpose, node, counter).next());
         }
-        assert_eq!(first, Chance::new(7).stream(Purpose::Loss, 3, 9).next());
-        assert_ne!(first, Chance::new(8).stream(Purpose::Loss, 3, 9).next());
+        assert_eq!(first, RandomSource::new(7).stream(Purpose::Loss, 3, 9).next());
+        assert_ne!(first, RandomSource::new(8).stream(Purpose::Loss, 3, 9).next());
     }
 
     #[test]
     fn draws_have_the_means_they_claim() {
-        let mut draws = Chance::new(1).stream(Purpose::Latency, 0, 0);
+        let mut draws = RandomSource::new(1).stream(Purpose::Latency, 0, 0);
         let count = 100_000;
         let below: u64 = (0..count).map(|_| draws.below(1_000)).sum();
         assert!((490..510).contains(&(below / count)), "{}", below / count);

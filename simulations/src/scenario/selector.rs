@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::Scenario;
-use super::rng::Draws;
+use super::rng::RandomStream;
 
 /// A selection of nodes.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -96,7 +96,7 @@ impl Selector {
 }
 
 /// Reduces `nodes` to a random subset of the size that the selector specifies, in fleet order.
-pub(crate) fn some_of(nodes: &mut Vec<usize>, selector: &Selector, draws: &mut Draws) {
+pub(crate) fn some_of(nodes: &mut Vec<usize>, selector: &Selector, draws: &mut RandomStream) {
     let take = selector.take(nodes.len());
     if take < nodes.len() {
         draws.shuffle(nodes);

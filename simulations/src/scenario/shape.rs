@@ -3,7 +3,7 @@
 //! One table lists every key with its meaning, type and range. Validation and the JSON Schema are both derived from it.
 //! A test compares it with the serde types, so that all three agree.
 
-use super::tree::{Complaint, Node, Place, Value, list_header};
+use super::tree::{Diagnostic, Node, Position, Value, list_header};
 
 /// The type and range of a value.
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +84,7 @@ pub(crate) const SELECTOR_TABLE: &[Field] = &[
 ];
 
 /// Checks `node` against `shape` and appends the errors to `found`.
-pub(crate) fn check(node: &Node, shape: &Shape, found: &mut Vec<Complaint>) {
+pub(crate) fn check(node: &Node, shape: &Shape, found: &mut Vec<Diagnostic>) {
     let mut complain = |words: String| found.push(node.place.complain(words));
     match (shape, &node.value) {
         (Shape::Text, Value::Text(text)) if text.trim().is_empty() => {
@@ -154,7 +154,7 @@ fn check_tagged(
     tag: &'static str,
     common: &'static [Field],
     variants: &'static [Variant],
-    found: &mut Vec<Complaint>,
+    found: &mut Vec<Diagnostic>,
 ) {
     let names = || variants.iter().map(|variant| variant.name);
     let Some(word) = node.member(tag) else {
@@ -176,7 +176,7 @@ fn check_tagged(
 fn check_members<'a>(
     node: &Node,
     fields: impl Iterator<Item = &'a Field> + Clone,
-    found: &mut Vec<Complaint>,
+    found: &mut Vec<Diagnostic>,
 ) {
     let Value::Table(members) = &node.value else { return };
     // Keys that appear misspelt, which are not also reported as missing.
@@ -197,7 +197,7 @@ fn check_members<'a>(
     }
     let is_there = |name: &str| members.contains_key(name) || meant.contains(&name);
     for field in fields.filter(|field| field.required && !is_there(field.name)) {
-        let place: &Place = members.values().map(|(place, _)| place).min().unwrap_or(&node.place);
+        let place: &Position = members.values().map(|(place, _)| place).min().unwrap_or(&node.place);
         let name = field.name;
         let words = field.words.trim_end_matches('.');
         let example = field.shape.written(name).map_or(String::new(), |written| format!(" ({written})"));

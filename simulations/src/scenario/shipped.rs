@@ -3,7 +3,6 @@
 use super::{Loaded, load_text};
 
 /// A built-in scenario.
-#[doc(alias = "built-in")]
 #[derive(Clone, Copy, Debug)]
 pub struct Shipped {
     /// Its name, which is also the file's stem.
@@ -98,7 +97,7 @@ impl Shipped {
     ///
     /// # Errors
     /// If it is invalid, which a test rules out.
-    pub fn load(&self) -> Result<Loaded, Vec<super::Complaint>> {
+    pub fn load(&self) -> Result<Loaded, Vec<super::Diagnostic>> {
         load_text(self.name, self.text, None)
     }
 }

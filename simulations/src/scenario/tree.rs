@@ -9,9 +9,8 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 /// A source position.
-#[doc(alias = "position")]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct Position {
     /// The file, as the user named it.
     pub file: Rc<str>,
     /// The line, from 1.
@@ -21,11 +20,10 @@ pub struct Place {
 }
 
 /// A validation error in a scenario, with its position.
-#[doc(alias = "diagnostic")]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Complaint {
+pub struct Diagnostic {
     /// The position of the error.
-    pub place: Place,
+    pub place: Position,
     /// The message, with a suggested fix where possible.
     pub words: String,
 }
@@ -33,7 +31,7 @@ pub struct Complaint {
 /// A value and its position.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
-    pub place: Place,
+    pub place: Position,
     pub value: Value,
 }
 
@@ -45,29 +43,29 @@ pub(crate) enum Value {
     Number(f64),
     Flag(bool),
     List(Vec<Node>),
-    Table(BTreeMap<String, (Place, Node)>),
+    Table(BTreeMap<String, (Position, Node)>),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.file, self.line, self.column)
     }
 }
 
-impl fmt::Display for Complaint {
+impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.place, self.words)
     }
 }
 
-impl Place {
+impl Position {
     /// The beginning of a file.
     pub fn start(file: &str) -> Self {
         Self { file: file.into(), line: 1, column: 1 }
     }
 
-    pub(crate) fn complain(&self, words: impl Into<String>) -> Complaint {
-        Complaint { place: self.clone(), words: words.into() }
+    pub(crate) fn complain(&self, words: impl Into<String>) -> Diagnostic {
+        Diagnostic { place: self.clone(), words: words.into() }
     }
 }
 
@@ -95,15 +93,15 @@ impl<'a> Source<'a> {
         Self { file: file.into(), text, marks }
     }
 
-    fn place(&self, offset: usize) -> Place {
+    fn place(&self, offset: usize) -> Position {
         let before = self.marks.partition_point(|(mark, ..)| *mark <= offset);
         let (mark, line, column) = before.checked_sub(1).map_or((0, 1, 1), |last| self.marks[last]);
         let between = self.text.get(mark..offset).unwrap_or(&self.text[mark..]);
         let (line, column) = between.chars().fold((line, column), after);
-        Place { file: self.file.clone(), line, column }
+        Position { file: self.file.clone(), line, column }
     }
 
-    fn node(&self, value: &Spanned<DeValue<'_>>) -> Result<Node, Complaint> {
+    fn node(&self, value: &Spanned<DeValue<'_>>) -> Result<Node, Diagnostic> {
         let place = self.place(value.span().start);
         let number = |text: &str| text.replace('_', "").parse::<f64>().ok();
         let value = match value.get_ref() {
@@ -131,7 +129,7 @@ impl<'a> Source<'a> {
         Ok(Node { place, value })
     }
 
-    fn table(&self, table: &DeTable<'_>) -> Result<Value, Complaint> {
+    fn table(&self, table: &DeTable<'_>) -> Result<Value, Diagnostic> {
         let mut members = BTreeMap::new();
         for (key, value) in table.iter() {
             let place = self.place(key.span().start);
@@ -166,7 +164,7 @@ pub(crate) fn list_header(key: &str) -> String {
 }
 
 /// Parses a file's text.
-pub(crate) fn read(file: &str, text: &str) -> Result<Node, Complaint> {
+pub(crate) fn read(file: &str, text: &str) -> Result<Node, Diagnostic> {
     let source = Source::new(file, text);
     let table = DeTable::parse(text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);
@@ -176,7 +174,7 @@ pub(crate) fn read(file: &str, text: &str) -> Result<Node, Complaint> {
             None => place.complain(format!("invalid TOML: {}", error.message())),
         }
     })?;
-    Ok(Node { place: Place::start(file), value: source.table(table.get_ref())? })
+    Ok(Node { place: Position::start(file), value: source.table(table.get_ref())? })
 }
 
 impl Node {

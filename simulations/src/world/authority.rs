@@ -7,7 +7,7 @@ use starling_crdt::document::{Commit, Document, Edit, Json};
 use starling_crdt::history::delta::VerifiedDelta;
 use starling_crdt::history::incarnation::VerifiedIncarnation;
 use starling_crdt::history::{changes_up_to, frontier};
-use starling_crdt::protocol::gossip::{ScreenedDelta, ScreenedFrame};
+use starling_crdt::protocol::gossip::{ValidatedDelta, ValidatedFrame};
 use starling_crdt::replica::{Input, MessageToken};
 
 use super::World;
@@ -71,7 +71,7 @@ impl World {
         let space = Some(self.space);
         for &node in receivers {
             let frame =
-                ScreenedFrame::Delta(ScreenedDelta::Verified(delta.clone(), Some(incarnation.clone())));
+                ValidatedFrame::Delta(ValidatedDelta::Verified(delta.clone(), Some(incarnation.clone())));
             self.deliver(node, Input::Gossip { from, token, space, frame }, 1);
         }
         receivers.iter().any(|node| self.nodes[*node].runs()).then_some(delta)

@@ -1,13 +1,13 @@
 //! The table of open simulated connections, indexed by number because every frame in flight needs a lookup.
 
 use super::event::Parcel;
-use super::link::Way;
+use super::link::Direction;
 
 /// A connection between two processes. Direction 0 runs from the first end to the second.
 pub(super) struct Connection {
     pub(super) ends: [usize; 2],
     pub(super) processes: [u64; 2],
-    pub(super) ways: [Way; 2],
+    pub(super) ways: [Direction; 2],
     /// Frames that a partition is holding back, per direction.
     pub(super) stalled: [Vec<Parcel>; 2],
     /// Set while either direction is blocked. The number identifies the outage, so stale timeouts can be ignored.

@@ -7,12 +7,12 @@ use std::io::ErrorKind;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::scenario::rng::Draws;
+use crate::scenario::rng::RandomStream;
 use starling_crdt::base::id::StoreId;
 use starling_crdt::base::locks::lock;
 use starling_crdt::store::{KeyRange, MemoryStore, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 use starling_store::backend::{Loss, LossyBackend, Operation};
-use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};
+use starling_store::{Checkpointing, OpenError, RedbStore, StoreOptions};
 
 /// The kind of disk that a node has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,12 +78,12 @@ impl Disk {
             Self::Memory(store) => Inner::Memory(store.clone()),
             Self::Blocks(disk) => {
                 let sizes = StoreOptions::create(id);
-                let log_bytes = if fleet < LARGE_FLEET { WAL_BYTES } else { LARGE_FLEET_WAL_BYTES };
+                let wal_bytes = if fleet < LARGE_FLEET { WAL_BYTES } else { LARGE_FLEET_WAL_BYTES };
                 let options = StoreOptions {
                     cache_bytes: CACHE_BYTES,
-                    log_bytes,
+                    wal_bytes,
                     // Checkpoint on the committing thread, so that the order of disk operations is deterministic.
-                    takeover: Takeover::InTurn,
+                    checkpointing: Checkpointing::InTurn,
                     ..sizes
                 };
                 Inner::Redb(Box::new(RedbStore::with_backend(disk.clone(), options)?))
@@ -137,20 +137,19 @@ impl Disk {
     /// Removes all free space. Returns false for a memory disk, which cannot fill.
     pub fn fill(&self) -> bool {
         let Some(disk) = self.blocks() else { return false };
-        disk.limit_room(disk.occupied());
+        disk.limit_capacity(disk.occupied());
         true
     }
 
     /// Sets the total capacity in bytes. Has no effect on a memory disk.
     pub fn limit(&self, bytes: u64) {
         if let Some(disk) = self.blocks() {
-            disk.limit_room(usize::try_from(bytes).unwrap_or(usize::MAX));
+            disk.limit_capacity(usize::try_from(bytes).unwrap_or(usize::MAX));
         }
     }
 
     /// Returns a copy with `bits` random bits flipped. `None` for a memory disk.
-    #[doc(alias = "corrupt")]
-    pub fn rotten(&self, bits: u32, draws: &mut Draws) -> Option<Self> {
+    pub fn corrupted(&self, bits: u32, draws: &mut RandomStream) -> Option<Self> {
         let mut bytes = self.blocks()?.contents();
         for _ in 0..bits {
             let place = draws.below(bytes.len() as u64) as usize;

@@ -7,7 +7,7 @@ use starling_crdt::base::id::AuthorKey;
 use starling_crdt::protocol::connect::DialTarget;
 use starling_crdt::protocol::gossip::router::Control;
 use starling_crdt::protocol::membership::StateChange;
-use starling_crdt::replica::{DocumentChange, Note, Output, Refusal, Reply, Verdict};
+use starling_crdt::replica::{DocumentChange, LogEvent, Output, Refusal, Reply, Verdict};
 
 use super::gossip::Header;
 use super::queue::Time;
@@ -146,7 +146,7 @@ pub enum Observation {
         /// The node.
         node: usize,
         /// The note.
-        note: Note,
+        note: LogEvent,
     },
     /// A fault took effect.
     Fired {

@@ -8,7 +8,7 @@ use super::clock::Clock;
 use super::disk::{Disk, DiskKind};
 use super::event::Event;
 use super::node::{Node, NodeSetup};
-use super::process::Death;
+use super::process::Termination;
 use super::queue::{MILLISECOND, Time};
 use crate::scenario::rng::Purpose;
 
@@ -17,8 +17,7 @@ const KILL_WAIT: Time = 5_000 * MILLISECOND;
 
 /// The pending and active disk faults of a node.
 #[derive(Clone, Debug, Default)]
-#[doc(alias = "disk faults")]
-pub struct Trouble {
+pub struct DiskFaults {
     /// A pending kill, triggered by the disk's operation count.
     pub(super) kill_at: Option<Kill>,
     /// The rate of failing commits in parts per million, and the index of the fault.
@@ -32,15 +31,15 @@ pub struct Trouble {
 pub(super) struct Kill {
     operations: u64,
     fault: usize,
-    death: Death,
+    death: Termination,
 }
 
 impl World {
     /// Kills the process during its `step`-th disk operation from now. A memory disk has no operations, so its process
     /// is killed immediately.
-    pub fn kill_in_io(&mut self, node: usize, step: u64, fault: usize, death: Death) {
+    pub fn kill_in_io(&mut self, node: usize, step: u64, fault: usize, death: Termination) {
         let Some(disk) = self.nodes[node].disk.blocks() else {
-            self.end(node, Death::Killed);
+            self.end(node, Termination::Killed);
             self.fired(&[fault]);
             return;
         };
@@ -152,8 +151,7 @@ impl World {
     }
 
     /// A node's position in the network. A clone has the position of its original.
-    #[doc(alias = "position")]
-    pub fn stands_at(&self, node: usize) -> usize {
+    pub fn position_of(&self, node: usize) -> usize {
         self.reach.place(node)
     }
 

@@ -9,11 +9,11 @@
 
 use crate::scenario::fault::{DISK_KINDS, Occurrence, Partition, Shape};
 use crate::scenario::fleet::{DiskKind, Hostility};
-use crate::scenario::rng::{Chance, Draws, Purpose};
+use crate::scenario::rng::{Purpose, RandomSource, RandomStream};
 use crate::scenario::selector::some_of;
 use crate::scenario::{Fault, FaultKind, Scenario, Selector, Span, word};
-use crate::world::link::{Added, ppm};
-use crate::world::partition::{Cut, Hearing, SIDES_MAX};
+use crate::world::link::{Impairment, ppm};
+use crate::world::partition::{Cut, Reachability, SIDES_MAX};
 use crate::world::queue::SECOND;
 use crate::world::reach::Scope;
 
@@ -68,7 +68,7 @@ impl PlannedOccurrence {
 
 /// Plans every fault of a run.
 pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedFault> {
-    let chance = Chance::new(seed);
+    let chance = RandomSource::new(seed);
     let mut all: Vec<PlannedFault> = scenario
         .faults
         .iter()
@@ -82,7 +82,13 @@ pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedFault> {
     all
 }
 
-fn planned(scenario: &Scenario, chance: &Chance, number: usize, fault: &Fault, drawn: bool) -> PlannedFault {
+fn planned(
+    scenario: &Scenario,
+    chance: &RandomSource,
+    number: usize,
+    fault: &Fault,
+    drawn: bool,
+) -> PlannedFault {
     let occurrences = fault.occurrences(scenario.duration).into_iter().enumerate().map(|(time, when)| {
         let mut draws = chance.stream(Purpose::Fault, number as u64, time as u64);
         let mut nodes = fault.on.candidates(scenario);
@@ -105,7 +111,7 @@ fn planned(scenario: &Scenario, chance: &Chance, number: usize, fault: &Fault, d
     PlannedFault { kind: fault.kind.clone(), drawn, occurrences: occurrences.collect() }
 }
 
-fn selected(scenario: &Scenario, sides: &[Selector], draws: &mut Draws) -> Vec<Vec<usize>> {
+fn selected(scenario: &Scenario, sides: &[Selector], draws: &mut RandomStream) -> Vec<Vec<usize>> {
     let select = |side: &Selector| {
         let mut nodes = side.candidates(scenario);
         some_of(&mut nodes, side, draws);
@@ -114,7 +120,12 @@ fn selected(scenario: &Scenario, sides: &[Selector], draws: &mut Draws) -> Vec<V
     sides.iter().map(select).collect()
 }
 
-fn sides(scenario: &Scenario, partition: &Partition, nodes: &[usize], draws: &mut Draws) -> Vec<Vec<usize>> {
+fn sides(
+    scenario: &Scenario,
+    partition: &Partition,
+    nodes: &[usize],
+    draws: &mut RandomStream,
+) -> Vec<Vec<usize>> {
     if !partition.sides.is_empty() {
         return selected(scenario, &partition.sides, draws);
     }
@@ -150,7 +161,7 @@ fn sides(scenario: &Scenario, partition: &Partition, nodes: &[usize], draws: &mu
 }
 
 /// Draws a churning node's uptime in even rounds, or its downtime in odd ones.
-pub(crate) fn churn_delay(chance: &Chance, fault: usize, node: usize, round: u64, mean: u64) -> u64 {
+pub(crate) fn churn_delay(chance: &RandomSource, fault: usize, node: usize, round: u64, mean: u64) -> u64 {
     let mut draws = chance.stream(Purpose::Fault, fault as u64 + (1 << 21), (node as u64) << 32 | round);
     draws.exponential(mean).max(SECOND / 10)
 }
@@ -158,25 +169,24 @@ pub(crate) fn churn_delay(chance: &Chance, fault: usize, node: usize, round: u64
 /// Builds the `Cut` that blocks traffic between a partition's sides.
 pub fn cut(fault: usize, shape: Shape, sides: &[Vec<usize>]) -> Cut {
     let hearing = match shape {
-        Shape::Halves | Shape::Ways | Shape::Bridge => Hearing::Apart,
-        Shape::Isolate | Shape::SwizzleClog => Hearing::Alone,
-        Shape::OneWay => Hearing::OneWay,
-        Shape::NonTransitive => Hearing::Ring,
+        Shape::Halves | Shape::Ways | Shape::Bridge => Reachability::Apart,
+        Shape::Isolate | Shape::SwizzleClog => Reachability::Alone,
+        Shape::OneWay => Reachability::OneWay,
+        Shape::NonTransitive => Reachability::Ring,
     };
     Cut::new(fault, hearing, sides)
 }
 
 /// Returns the link impairment of a fault kind, if it has one.
-#[doc(alias = "impairment")]
-pub fn added(kind: &FaultKind) -> Option<Added> {
+pub fn impairment(kind: &FaultKind) -> Option<Impairment> {
     Some(match kind {
-        FaultKind::Loss { rate, .. } => Added::Loss(ppm(*rate)),
-        FaultKind::Burst { rate, length, .. } => Added::Burst(ppm(*rate), length.max(1.0) as u32),
-        FaultKind::Duplicate { rate } => Added::Duplicate(ppm(*rate)),
-        FaultKind::Reorder { rate } => Added::Reorder(ppm(*rate)),
-        FaultKind::Slow { latency } => Added::Slow(*latency),
-        FaultKind::Narrow { bandwidth } => Added::Narrow(bandwidth.0),
-        FaultKind::Corrupt { rate } => Added::Corrupt(ppm(*rate)),
+        FaultKind::Loss { rate, .. } => Impairment::Loss(ppm(*rate)),
+        FaultKind::Burst { rate, length, .. } => Impairment::Burst(ppm(*rate), length.max(1.0) as u32),
+        FaultKind::Duplicate { rate } => Impairment::Duplicate(ppm(*rate)),
+        FaultKind::Reorder { rate } => Impairment::Reorder(ppm(*rate)),
+        FaultKind::Slow { latency } => Impairment::Slow(*latency),
+        FaultKind::Narrow { bandwidth } => Impairment::Narrow(bandwidth.0),
+        FaultKind::Corrupt { rate } => Impairment::Corrupt(ppm(*rate)),
         _ => return None,
     })
 }
@@ -208,7 +218,7 @@ pub fn counted(kind: &FaultKind) -> &'static str {
 }
 
 /// Generates the faults of the scenario's `[random]` section.
-pub(crate) fn drawn(scenario: &Scenario, chance: &Chance) -> Vec<Fault> {
+pub(crate) fn drawn(scenario: &Scenario, chance: &RandomSource) -> Vec<Fault> {
     let Some(random) = &scenario.random else { return Vec::new() };
     let mut draws = chance.stream(Purpose::Fault, 1 << 40, 0);
     let has_blocks = scenario.nodes().iter().any(|node| node.group.disk.kind == DiskKind::Redb);
@@ -238,7 +248,7 @@ pub(crate) fn drawn(scenario: &Scenario, chance: &Chance) -> Vec<Fault> {
 }
 
 /// Builds the named fault kind with random parameters. Returns `None` for an unknown name, which lint rejects.
-fn drawn_kind(name: &str, draws: &mut Draws) -> Option<FaultKind> {
+fn drawn_kind(name: &str, draws: &mut RandomStream) -> Option<FaultKind> {
     use crate::scenario::network::Latency;
     use crate::scenario::quantity::{Bandwidth, Offset};
     let rate = draws.between(1, 40) as f64 / 100.0;
@@ -292,8 +302,7 @@ fn drawn_kind(name: &str, draws: &mut Draws) -> Option<FaultKind> {
 }
 
 /// Describes a fault for reports.
-#[doc(alias = "describe")]
-pub fn words(kind: &FaultKind, sides: &[Vec<usize>], named: impl Fn(&[usize]) -> String) -> String {
+pub fn describe(kind: &FaultKind, sides: &[Vec<usize>], named: impl Fn(&[usize]) -> String) -> String {
     match kind {
         FaultKind::Partition(partition) => {
             let shape = word(partition.shape);

@@ -19,7 +19,7 @@ use starling_crdt::charter::{
     VerifiedStatement,
 };
 use starling_crdt::document::{Edit, Json};
-use starling_crdt::protocol::gossip::ScreenedRequest;
+use starling_crdt::protocol::gossip::ValidatedRequest;
 use starling_crdt::protocol::sync::Request;
 use starling_crdt::replica::{
     Condition, Input, LocalRequest, Options, Output, Replica, Reply, RequestTicket, Write,
@@ -32,7 +32,7 @@ use super::clock::Clock;
 use super::disk::rows_of;
 use crate::scenario::Role;
 use crate::scenario::layout::{SHARED, SpacePlan};
-use crate::scenario::rng::{Chance, Purpose};
+use crate::scenario::rng::{Purpose, RandomSource};
 
 /// Seed for the fleet's keys and other state shared by all runs of a scenario.
 const FLEET_SEED: u64 = 0x5ca1_ab1e;
@@ -45,7 +45,6 @@ const EPOCH_KEY_SECRET: u64 = 99;
 pub const DOCUMENT_FIRST: &str = r#"{"map":{},"list":[],"text":{"$text":""},"counter":{"$counter":0}}"#;
 
 /// A fleet's initial state, built once per scenario and copied by every run.
-#[doc(alias = "bootstrap")]
 pub struct Founding {
     /// The space.
     pub space: SpaceId,
@@ -92,7 +91,7 @@ pub fn identity(index: usize) -> Identity {
 
 /// The identity of the node with this index, in a scenario with these `keys`.
 fn identity_among(keys: u32, index: usize) -> Identity {
-    Identity::from_seed(&Chance::new(FLEET_SEED).bytes(Purpose::Identity, index as u64, keys.into()))
+    Identity::from_seed(&RandomSource::new(FLEET_SEED).bytes(Purpose::Identity, index as u64, keys.into()))
 }
 
 /// The name of the workload document with this index.
@@ -121,7 +120,7 @@ impl Founder {
             [nonce; 16]
         });
         let clock = Clock::default();
-        let seed = Chance::new(FLEET_SEED).bytes(Purpose::Replica, 0, 0);
+        let seed = RandomSource::new(FLEET_SEED).bytes(Purpose::Replica, 0, 0);
         let replica = Replica::open(store, identity, options, seed, nonces, clock.now(0)).map_err(failed)?;
         Ok(Self { replica, clock, at: 0, tickets: 0 })
     }
@@ -203,8 +202,8 @@ impl Founder {
     fn witness(&mut self, index: usize, node: &Identity, ticket: &Ticket) -> Result<(), FoundingError> {
         let name = label(&format!("node-{index}"))?;
         let request = codec::encode(&JoinRequest::new(ticket, node, name));
-        let request = Ok(ScreenedRequest::Plain(Request::Join(request.into())));
-        self.step(Input::Asked { peer: node.key(), id: index as u64, request }).map(drop)
+        let request = Ok(ValidatedRequest::Plain(Request::Join(request.into())));
+        self.step(Input::Request { peer: node.key(), id: index as u64, request }).map(drop)
     }
 
     fn write_first(
@@ -290,8 +289,9 @@ impl FoundedSpace {
         store: &MemoryStore,
         has_secret: bool,
     ) -> Result<Self, FoundingError> {
-        let secret =
-            |counter| Chance::new(FLEET_SEED).bytes(Purpose::Identity, u64::MAX - number as u64, counter);
+        let secret = |counter| {
+            RandomSource::new(FLEET_SEED).bytes(Purpose::Identity, u64::MAX - number as u64, counter)
+        };
         let place = plan.founder().unwrap_or(0);
         let own = identities.get(place).ok_or_else(|| failed("no nodes"))?.clone();
         let mut founder = Founder::new(own, store.clone())?;

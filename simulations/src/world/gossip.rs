@@ -21,7 +21,7 @@ use starling_crdt::replica::{Input, MessageToken, Output, Verdict};
 
 use super::World;
 use super::event::{Event, Observation, Parcel};
-use super::link::Carriage;
+use super::link::DeliveryGuarantee;
 use super::queue::Time;
 
 /// Bytes that framing adds to a message.
@@ -111,8 +111,8 @@ impl World {
     ) {
         let key = self.nodes[node].key;
         let Some(process) = self.nodes[node].process.as_ref() else { return };
-        let screener = if self.keys_differ { &process.screener } else { &self.fleet_screener };
-        let number = self.messages.number(self.now, topic, payload, screener);
+        let validator = if self.keys_differ { &process.validator } else { &self.fleet_validator };
+        let number = self.messages.number(self.now, topic, payload, validator);
         let header = Header { number, tree: TreeId::of(key, topic), mode };
         if self.record_gossip(node, key, header) {
             self.forward(node, key, header, except);
@@ -121,11 +121,16 @@ impl World {
 
     /// Publishes a message, bypassing deduplication. Only hostile nodes do this.
     pub(super) fn publish_again(&mut self, node: usize, topic: Topic, payload: Vec<u8>) {
-        let number = self.messages.number(self.now, topic, payload, &self.fleet_screener);
+        let number = self.messages.number(self.now, topic, payload, &self.fleet_validator);
         let message = Header { number, tree: TreeId::default(), mode: Mode::Flood };
         let Some(process) = self.nodes[node].process.as_ref() else { return };
         for connection in Vec::from_iter(process.links.values().copied()) {
-            self.send_parcel(node, connection, Parcel::Gossip { message, again: true }, Carriage::Once);
+            self.send_parcel(
+                node,
+                connection,
+                Parcel::Gossip { message, again: true },
+                DeliveryGuarantee::Once,
+            );
         }
     }
 
@@ -208,7 +213,12 @@ impl World {
             let is_data = self.messages.get(header.number).is_some_and(|message| message.is_data);
             return self.traffic.count_gossip((message.payload.len() + FRAME_BYTES) as u64, is_data, false);
         }
-        self.send_parcel(node, connection, Parcel::Gossip { message: header, again: false }, Carriage::Once);
+        self.send_parcel(
+            node,
+            connection,
+            Parcel::Gossip { message: header, again: false },
+            DeliveryGuarantee::Once,
+        );
     }
 
     fn send_control(&mut self, node: usize, connection: u64, control: Control) {
@@ -219,7 +229,7 @@ impl World {
             self.control_arrives(node, other, &control);
             self.traffic.count_control(self.bytes_of(&Parcel::Control(Box::new(control))) as u64);
         } else {
-            self.send_parcel(node, connection, Parcel::Control(Box::new(control)), Carriage::Once);
+            self.send_parcel(node, connection, Parcel::Control(Box::new(control)), DeliveryGuarantee::Once);
         }
     }
 
@@ -247,15 +257,15 @@ impl World {
         if !(is_new || again) || process.inbox.len() >= INBOX_INPUTS_MAX {
             return;
         }
-        let screened = if self.keys_differ {
-            process.screener.screen_gossip(message.topic, &message.payload)
+        let validated = if self.keys_differ {
+            process.validator.validate_gossip(message.topic, &message.payload)
         } else {
-            message.screened_by(&process.screener)
+            message.validated_by(&process.validator)
         };
         process.gossip.tokens += 1;
         let token = process.gossip.tokens;
         process.gossip.awaiting_verdict.insert(token, (header, from));
-        self.deliver(node, Input::gossip(from_key, MessageToken(token), screened), 1);
+        self.deliver(node, Input::gossip(from_key, MessageToken(token), validated), 1);
     }
 
     /// Handles the core's verdict on a message, and forwards the message if it was accepted.

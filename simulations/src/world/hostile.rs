@@ -22,9 +22,9 @@ use starling_crdt::store::{KeyRange, Table};
 use super::World;
 use super::event::Parcel;
 use super::founding::{DOCUMENT_FIRST, document_name};
-use super::link::Carriage;
+use super::link::DeliveryGuarantee;
 use crate::scenario::Hostility;
-use crate::scenario::rng::{Draws, Purpose};
+use crate::scenario::rng::{Purpose, RandomStream};
 
 /// Messages sent per hostile act.
 const PER_ACT: usize = 8;
@@ -56,8 +56,7 @@ impl World {
     }
 
     /// Sets a node's hostile behaviour, or makes it honest again.
-    #[doc(alias = "set hostile")]
-    pub fn turn(&mut self, node: usize, hostile: Option<Hostility>) {
+    pub fn set_hostile(&mut self, node: usize, hostile: Option<Hostility>) {
         self.nodes[node].hostile = hostile;
     }
 
@@ -78,8 +77,7 @@ impl World {
     }
 
     /// Returns true if a hostile node crafted this change outside its replica.
-    #[doc(alias = "crafted")]
-    pub fn made_by_hand(&self, hash: &[u8; 32]) -> bool {
+    pub fn is_crafted(&self, hash: &[u8; 32]) -> bool {
         self.made_by_hand.contains(hash)
     }
 
@@ -102,7 +100,7 @@ impl World {
         self.publish_again(node, self.topic, payload);
     }
 
-    fn send_garbage(&mut self, node: usize, draws: &mut Draws) -> u64 {
+    fn send_garbage(&mut self, node: usize, draws: &mut RandomStream) -> u64 {
         for _ in 0..PER_ACT {
             let bytes = garbage(draws);
             let sealed = if draws.happens(500_000) { seal::seal(&self.epoch_key, &bytes) } else { bytes };
@@ -112,13 +110,13 @@ impl World {
             self.nodes[node].process.iter().flat_map(|process| process.links.values().copied()).collect();
         if let Some(link) = draws.pick(&links) {
             let body = garbage(draws).into();
-            self.send_parcel(node, *link, Parcel::Ask { id: draws.next(), body }, Carriage::Stream);
+            self.send_parcel(node, *link, Parcel::Ask { id: draws.next(), body }, DeliveryGuarantee::Stream);
         }
         PER_ACT as u64 + 1
     }
 
     /// Picks a random delta from the node's store, with its incarnation.
-    fn held_delta(&self, node: usize, draws: &mut Draws) -> Option<Frame> {
+    fn held_delta(&self, node: usize, draws: &mut RandomStream) -> Option<Frame> {
         let store = self.nodes[node].reader()?.store();
         let rows = store.rows(Table::Deltas, KeyRange::ALL, DELTAS_READ_MAX).ok()?;
         let (key, value) = draws.pick(&rows)?;
@@ -142,8 +140,8 @@ impl World {
     fn send_changed(
         &mut self,
         node: usize,
-        draws: &mut Draws,
-        change: Option<fn(Frame, &mut Draws) -> Frame>,
+        draws: &mut RandomStream,
+        change: Option<fn(Frame, &mut RandomStream) -> Frame>,
     ) -> u64 {
         let mut sent = 0;
         for _ in 0..PER_ACT {
@@ -161,7 +159,7 @@ impl World {
     }
 
     /// Announces changes that do not exist, with valid signatures, so that peers try to fetch them.
-    fn announce(&mut self, node: usize, draws: &mut Draws) -> u64 {
+    fn announce(&mut self, node: usize, draws: &mut RandomStream) -> u64 {
         let Some(tips) = self.own_tips(node) else { return 0 };
         let identity = self.nodes[node].identity.clone();
         for _ in 0..PER_ACT {
@@ -214,7 +212,7 @@ impl World {
     fn send_made(
         &mut self,
         node: usize,
-        draws: &mut Draws,
+        draws: &mut RandomStream,
         make: impl Fn(&World, usize, &DocumentName, &[VerifiedIncarnation; 2]) -> Option<Vec<u8>>,
     ) -> u64 {
         let Some(tips) = self.own_tips(node) else { return 0 };
@@ -265,11 +263,11 @@ fn signed_as(frame: &Frame) -> Option<([u8; 32], [u8; 64])> {
     Some((Sha256::digest(hashed).into(), delta.signature.0))
 }
 
-fn garbage(draws: &mut Draws) -> Vec<u8> {
+fn garbage(draws: &mut RandomStream) -> Vec<u8> {
     (0..draws.between(1, GARBAGE_MAX)).map(|_| draws.next() as u8).collect()
 }
 
-fn flip_bit(mut bytes: Vec<u8>, draws: &mut Draws) -> Vec<u8> {
+fn flip_bit(mut bytes: Vec<u8>, draws: &mut RandomStream) -> Vec<u8> {
     let place = draws.below(bytes.len() as u64) as usize;
     if let Some(byte) = bytes.get_mut(place) {
         *byte ^= 1 << draws.below(8);
@@ -278,7 +276,7 @@ fn flip_bit(mut bytes: Vec<u8>, draws: &mut Draws) -> Vec<u8> {
 }
 
 /// Corrupts a delta's signature.
-fn forged(frame: Frame, draws: &mut Draws) -> Frame {
+fn forged(frame: Frame, draws: &mut RandomStream) -> Frame {
     let Frame::Delta { incarnation, mut delta } = frame else { return frame };
     let place = draws.below(64) as usize;
     delta.signature.0[place] ^= 1;
@@ -286,7 +284,7 @@ fn forged(frame: Frame, draws: &mut Draws) -> Frame {
 }
 
 /// Alters a delta's content and keeps its signature.
-fn altered(frame: Frame, draws: &mut Draws) -> Frame {
+fn altered(frame: Frame, draws: &mut RandomStream) -> Frame {
     let Frame::Delta { incarnation, mut delta } = frame else { return frame };
     if let Some(change) = delta.changes.last_mut() {
         *change = rehashed(flip_bit(change.to_vec(), draws)).into();

@@ -6,7 +6,7 @@
 use super::queue::{MILLISECOND, SECOND, Time};
 use crate::scenario::LinkShape;
 use crate::scenario::network::{Latency, LinkOverrides};
-use crate::scenario::rng::Draws;
+use crate::scenario::rng::RandomStream;
 
 /// The packet headers of a frame.
 const HEADER_BYTES: u64 = 60;
@@ -39,13 +39,12 @@ pub struct Link {
     /// Bits per second; zero means unlimited.
     bandwidth: u64,
     /// Active impairments, each with the index of its fault.
-    pub(super) added: Vec<(usize, Added)>,
+    pub(super) added: Vec<(usize, Impairment)>,
 }
 
 /// A link impairment caused by a fault. Rates are in parts per million.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[doc(alias = "impairment")]
-pub enum Added {
+pub enum Impairment {
     /// Drops frames at this rate.
     Loss(u32),
     /// Drops frames at this rate, in bursts of this mean length.
@@ -64,8 +63,7 @@ pub enum Added {
 
 /// The state of one direction of a connection.
 #[derive(Clone, Debug, Default)]
-#[doc(alias = "direction")]
-pub struct Way {
+pub struct Direction {
     /// Frames sent.
     pub sent: u64,
     free_at: Time,
@@ -82,7 +80,7 @@ pub struct Way {
     bytes_per_second: u64,
 }
 
-impl Way {
+impl Direction {
     /// The bytes that have left the sender's queue, including those of an incomplete frame.
     pub(super) fn transmitted(&self, now: Time) -> u64 {
         self.bytes
@@ -92,8 +90,7 @@ impl Way {
 
 /// The outcome of sending a frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(alias = "outcome")]
-pub struct Fare {
+pub struct FrameOutcome {
     /// Arrival time, or `None` if the frame is lost.
     pub arrives: Option<Time>,
     /// Arrival time of a duplicate, if any.
@@ -106,8 +103,7 @@ pub struct Fare {
 
 /// The delivery guarantee of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(alias = "delivery guarantee")]
-pub enum Carriage {
+pub enum DeliveryGuarantee {
     /// Reliable and ordered: a lost frame is retransmitted.
     Stream,
     /// Best effort: a lost frame is not retransmitted on a link with a fault or heavy loss.
@@ -134,9 +130,9 @@ impl Link {
     }
 
     /// Samples the link's latency.
-    pub fn latency(&self, draws: &mut Draws) -> Time {
+    pub fn latency(&self, draws: &mut RandomStream) -> Time {
         let slow = self.added.iter().rev().find_map(|(_, added)| match added {
-            Added::Slow(latency) => Some(*latency),
+            Impairment::Slow(latency) => Some(*latency),
             _ => None,
         });
         drawn(slow.unwrap_or(self.latency), draws)
@@ -149,14 +145,21 @@ impl Link {
     }
 
     /// Decides whether a single packet outside any connection is lost.
-    pub(crate) fn drops_packet(&self, draws: &mut Draws) -> bool {
-        self.loses(&mut Way::default(), draws, &mut Fare::default())
+    pub(crate) fn drops_packet(&self, draws: &mut RandomStream) -> bool {
+        self.loses(&mut Direction::default(), draws, &mut FrameOutcome::default())
     }
 
     /// Sends a frame of `bytes` at `at`.
-    pub fn send(&self, way: &mut Way, at: Time, bytes: usize, carriage: Carriage, draws: &mut Draws) -> Fare {
+    pub fn send(
+        &self,
+        way: &mut Direction,
+        at: Time,
+        bytes: usize,
+        carriage: DeliveryGuarantee,
+        draws: &mut RandomStream,
+    ) -> FrameOutcome {
         way.sent += 1;
-        let mut fare = Fare::default();
+        let mut fare = FrameOutcome::default();
         let latency = self.latency(draws);
         let start = at.max(way.free_at);
         way.free_at = start + self.transmission(bytes, &mut fare);
@@ -164,15 +167,15 @@ impl Link {
         way.bytes += bytes as u64 + HEADER_BYTES;
         way.bytes_per_second = (bytes as u64 + HEADER_BYTES) * SECOND / (way.free_at - start).max(1);
         let mut arrives = way.free_at + latency;
-        if self.added.iter().any(|(_, added)| matches!(added, Added::Slow(_))) {
-            self.strike(&mut fare, |added| matches!(added, Added::Slow(_)));
+        if self.added.iter().any(|(_, added)| matches!(added, Impairment::Slow(_))) {
+            self.strike(&mut fare, |added| matches!(added, Impairment::Slow(_)));
         }
         let mut resend = RESEND_MIN.max(3 * latency);
         for attempt in 0.. {
             if !self.loses(way, draws, &mut fare) {
                 break;
             }
-            if (carriage == Carriage::Once && !self.is_healthy())
+            if (carriage == DeliveryGuarantee::Once && !self.is_healthy())
                 || attempt == RESENDS_MAX
                 || resend > RESEND_MAX
             {
@@ -186,32 +189,32 @@ impl Link {
             }
         }
         let reordered = self.share(draws, self.reorder_ppm, &mut fare, |added| match added {
-            Added::Reorder(ppm) => Some(ppm),
+            Impairment::Reorder(ppm) => Some(ppm),
             _ => None,
         });
-        if reordered && carriage == Carriage::Once {
+        if reordered && carriage == DeliveryGuarantee::Once {
             arrives += latency + draws.below(latency.max(MILLISECOND) * 2);
         } else {
             arrives = arrives.max(way.last_arrival);
             way.last_arrival = arrives;
         }
         let doubled = self.share(draws, self.duplicate_ppm, &mut fare, |added| match added {
-            Added::Duplicate(ppm) => Some(ppm),
+            Impairment::Duplicate(ppm) => Some(ppm),
             _ => None,
         });
-        fare.again = (doubled && carriage == Carriage::Once)
+        fare.again = (doubled && carriage == DeliveryGuarantee::Once)
             .then(|| arrives + draws.between(latency, latency + SECOND));
         fare.damaged = self.share(draws, 0, &mut fare, |added| match added {
-            Added::Corrupt(ppm) => Some(ppm),
+            Impairment::Corrupt(ppm) => Some(ppm),
             _ => None,
         });
         fare.arrives = Some(arrives);
         fare
     }
 
-    fn transmission(&self, bytes: usize, fare: &mut Fare) -> Time {
+    fn transmission(&self, bytes: usize, fare: &mut FrameOutcome) -> Time {
         let narrow = self.added.iter().filter_map(|(fault, added)| match added {
-            Added::Narrow(bits) => Some((*bits, *fault)),
+            Impairment::Narrow(bits) => Some((*bits, *fault)),
             _ => None,
         });
         let narrowest = narrow.min();
@@ -225,20 +228,20 @@ impl Link {
         if bandwidth == 0 { 0 } else { (bytes as u64 + HEADER_BYTES) * 8 * 1_000_000 / bandwidth.max(1) }
     }
 
-    fn strike(&self, fare: &mut Fare, which: impl Fn(&Added) -> bool) {
+    fn strike(&self, fare: &mut FrameOutcome, which: impl Fn(&Impairment) -> bool) {
         fare.struck.extend(self.added.iter().filter(|(_, added)| which(added)).map(|(fault, _)| *fault));
     }
 
-    fn loses(&self, way: &mut Way, draws: &mut Draws, fare: &mut Fare) -> bool {
+    fn loses(&self, way: &mut Direction, draws: &mut RandomStream, fare: &mut FrameOutcome) -> bool {
         if way.burst_left > 0 {
             way.burst_left -= 1;
-            self.strike(fare, |added| matches!(added, Added::Burst(..)));
+            self.strike(fare, |added| matches!(added, Impairment::Burst(..)));
             return true;
         }
         let mut lost = draws.happens(self.loss_ppm);
         let own = self.burst.map(|(share, length)| (None, share, length));
         let added = self.added.iter().filter_map(|(fault, added)| match added {
-            Added::Burst(share, length) => Some((Some(*fault), *share, *length)),
+            Impairment::Burst(share, length) => Some((Some(*fault), *share, *length)),
             _ => None,
         });
         for (fault, share, length) in own.into_iter().chain(added) {
@@ -251,7 +254,7 @@ impl Link {
         let mut struck = Vec::new();
         let before = lost;
         for (fault, added) in &self.added {
-            if let Added::Loss(share) = added
+            if let Impairment::Loss(share) = added
                 && draws.happens(*share)
             {
                 struck.push(*fault);
@@ -264,10 +267,10 @@ impl Link {
 
     fn share(
         &self,
-        draws: &mut Draws,
+        draws: &mut RandomStream,
         own: u32,
-        fare: &mut Fare,
-        which: impl Fn(Added) -> Option<u32>,
+        fare: &mut FrameOutcome,
+        which: impl Fn(Impairment) -> Option<u32>,
     ) -> bool {
         let mut happens = draws.happens(own);
         for (fault, added) in &self.added {
@@ -296,7 +299,7 @@ pub fn shaped(shape: LinkShape, overrides: &[LinkOverrides]) -> LinkShape {
     overrides.iter().fold(shape, |shape, over| over.over(shape))
 }
 
-fn drawn(latency: Latency, draws: &mut Draws) -> Time {
+fn drawn(latency: Latency, draws: &mut RandomStream) -> Time {
     let latency = match latency {
         Latency::Constant { mean } => mean.0,
         Latency::Uniform { min, max } => draws.between(min.0, max.0.max(min.0)),
@@ -313,33 +316,33 @@ fn drawn(latency: Latency, draws: &mut Draws) -> Time {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::rng::{Chance, Purpose};
+    use crate::scenario::rng::{Purpose, RandomSource};
     use crate::scenario::{Preset, Region};
 
     fn plain() -> Link {
         Link::new(&Preset::Lan.link(Region::Europe, Region::Europe))
     }
 
-    fn fares(link: &Link, carriage: Carriage) -> Vec<Fare> {
-        let mut way = Way::default();
-        let mut draws = Chance::new(3).stream(Purpose::Latency, 0, 0);
+    fn fares(link: &Link, carriage: DeliveryGuarantee) -> Vec<FrameOutcome> {
+        let mut way = Direction::default();
+        let mut draws = RandomSource::new(3).stream(Purpose::Latency, 0, 0);
         (0..10_000).map(|frame| link.send(&mut way, frame * SECOND, 100, carriage, &mut draws)).collect()
     }
 
     #[test]
     fn impairments_match_their_rates_and_are_attributed_to_their_faults() {
-        type Seen = fn(&Fare) -> bool;
-        let rows: [(Added, Seen); 5] = [
-            (Added::Loss(100_000), |fare| fare.arrives.is_none()),
-            (Added::Burst(100_000, 5), |fare| fare.arrives.is_none()),
-            (Added::Duplicate(100_000), |fare| fare.again.is_some()),
-            (Added::Reorder(100_000), |fare| !fare.struck.is_empty()),
-            (Added::Corrupt(100_000), |fare| fare.damaged),
+        type Seen = fn(&FrameOutcome) -> bool;
+        let rows: [(Impairment, Seen); 5] = [
+            (Impairment::Loss(100_000), |fare| fare.arrives.is_none()),
+            (Impairment::Burst(100_000, 5), |fare| fare.arrives.is_none()),
+            (Impairment::Duplicate(100_000), |fare| fare.again.is_some()),
+            (Impairment::Reorder(100_000), |fare| !fare.struck.is_empty()),
+            (Impairment::Corrupt(100_000), |fare| fare.damaged),
         ];
         for (added, seen) in rows {
             let mut link = plain();
             link.added.push((7, added));
-            let fares = fares(&link, Carriage::Once);
+            let fares = fares(&link, DeliveryGuarantee::Once);
             let hits = fares.iter().filter(|fare| seen(fare)).count();
             assert!((700..1_300).contains(&hits), "{added:?}: {hits}");
             assert!(fares.iter().filter(|fare| seen(fare)).all(|fare| fare.struck.contains(&7)), "{added:?}");
@@ -351,8 +354,9 @@ mod tests {
         let rows = [(100_000, 900, 1_300), (500_000, 4_500, 5_800), (1_000_000, 10_000, 10_000)];
         for (share, least, most) in rows {
             let mut link = plain();
-            link.added.push((7, Added::Burst(share, 5)));
-            let lost = fares(&link, Carriage::Once).iter().filter(|fare| fare.arrives.is_none()).count();
+            link.added.push((7, Impairment::Burst(share, 5)));
+            let lost =
+                fares(&link, DeliveryGuarantee::Once).iter().filter(|fare| fare.arrives.is_none()).count();
             assert!((least..=most).contains(&lost), "{share}: {lost}");
         }
     }
@@ -360,10 +364,10 @@ mod tests {
     #[test]
     fn a_stream_loses_nothing_and_keeps_its_order() {
         let mut link = plain();
-        link.added.push((0, Added::Loss(200_000)));
-        link.added.push((1, Added::Reorder(500_000)));
+        link.added.push((0, Impairment::Loss(200_000)));
+        link.added.push((1, Impairment::Reorder(500_000)));
         let arrivals: Vec<Time> =
-            fares(&link, Carriage::Stream).into_iter().filter_map(|fare| fare.arrives).collect();
+            fares(&link, DeliveryGuarantee::Stream).into_iter().filter_map(|fare| fare.arrives).collect();
         assert!(arrivals.len() >= 9_999);
         assert!(arrivals.is_sorted());
     }
@@ -371,10 +375,10 @@ mod tests {
     #[test]
     fn low_bandwidth_delays_frames() {
         let mut link = plain();
-        link.added.push((0, Added::Narrow(8_000)));
-        let mut way = Way::default();
-        let mut draws = Chance::new(3).stream(Purpose::Latency, 0, 0);
-        let fare = link.send(&mut way, 0, 940, Carriage::Stream, &mut draws);
+        link.added.push((0, Impairment::Narrow(8_000)));
+        let mut way = Direction::default();
+        let mut draws = RandomSource::new(3).stream(Purpose::Latency, 0, 0);
+        let fare = link.send(&mut way, 0, 940, DeliveryGuarantee::Stream, &mut draws);
         assert!(fare.arrives.unwrap() >= SECOND, "{fare:?}");
     }
 }

@@ -172,10 +172,10 @@ impl<'a> Line<'a> {
                 };
                 (event, json!({ "message": token.0 }), None)
             }
-            Output::Ask { peer, id, body } => {
+            Output::SendRequest { peer, id, body } => {
                 ("ask", json!({ "question": id, "bytes": body.len() }), Some(peer))
             }
-            Output::Answer { peer, id, body } => {
+            Output::SendResponse { peer, id, body } => {
                 ("answer", json!({ "question": id, "bytes": body.len() }), Some(peer))
             }
             Output::Changed(change) => {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use sha2::{Digest, Sha256};
 use starling_crdt::base::id::{SpaceId, Topic};
 use starling_crdt::history::delta::VerifiedDelta;
-use starling_crdt::protocol::gossip::{ScreenedAnnouncement, ScreenedDelta, ScreenedFrame, Screener};
+use starling_crdt::protocol::gossip::{
+    MessageValidator, ValidatedAnnouncement, ValidatedDelta, ValidatedFrame,
+};
 
 use super::queue::{SECOND, Time};
 
@@ -19,45 +21,45 @@ pub(super) struct Message {
     pub(super) payload: Arc<[u8]>,
     hash: [u8; 16],
     published: Time,
-    /// The cached result of validation with the fleet-wide screener, which knows every gossiped incarnation.
-    screened: Option<(Option<SpaceId>, ScreenedFrame)>,
+    /// The cached result of validation with the fleet-wide validator, which knows every gossiped incarnation.
+    validated: Option<(Option<SpaceId>, ValidatedFrame)>,
     /// True if it carries changes.
     pub(super) is_data: bool,
 }
 
 impl Message {
-    /// Returns the result that a node's own screener would give. It equals the cached result unless the node does not
+    /// Returns the result that a node's own validator would give. It equals the cached result unless the node does not
     /// know the delta's incarnation.
-    pub(super) fn screened_by(&self, screener: &Screener) -> (Option<SpaceId>, ScreenedFrame) {
-        let as_seen = |screened: &ScreenedDelta| match screened {
-            ScreenedDelta::Verified(delta, None) if screener.incarnation(delta.delta().actor).is_none() => {
-                ScreenedDelta::Unverified(delta.delta().clone())
+    pub(super) fn validated_by(&self, validator: &MessageValidator) -> (Option<SpaceId>, ValidatedFrame) {
+        let as_seen = |validated: &ValidatedDelta| match validated {
+            ValidatedDelta::Verified(delta, None) if validator.incarnation(delta.delta().actor).is_none() => {
+                ValidatedDelta::Unverified(delta.delta().clone())
             }
-            screened => screened.clone(),
+            validated => validated.clone(),
         };
-        match &self.screened {
-            Some((space, ScreenedFrame::Delta(delta))) => (*space, ScreenedFrame::Delta(as_seen(delta))),
-            Some((space, ScreenedFrame::Deltas(deltas, request))) => {
-                (*space, ScreenedFrame::Deltas(deltas.iter().map(as_seen).collect(), request.clone()))
+        match &self.validated {
+            Some((space, ValidatedFrame::Delta(delta))) => (*space, ValidatedFrame::Delta(as_seen(delta))),
+            Some((space, ValidatedFrame::Deltas(deltas, request))) => {
+                (*space, ValidatedFrame::Deltas(deltas.iter().map(as_seen).collect(), request.clone()))
             }
             Some((space, frame)) => (*space, frame.clone()),
-            None => screener.screen_gossip(self.topic, &self.payload),
+            None => validator.validate_gossip(self.topic, &self.payload),
         }
     }
 
     /// The verified deltas that it carries.
     pub(super) fn deltas(&self) -> impl Iterator<Item = &VerifiedDelta> {
-        self.screened.iter().flat_map(|(_, message)| deltas_in(message)).filter_map(|delta| match delta {
-            ScreenedDelta::Verified(delta, _) => Some(delta),
+        self.validated.iter().flat_map(|(_, message)| deltas_in(message)).filter_map(|delta| match delta {
+            ValidatedDelta::Verified(delta, _) => Some(delta),
             _ => None,
         })
     }
 }
 
-fn deltas_in(message: &ScreenedFrame) -> &[ScreenedDelta] {
+fn deltas_in(message: &ValidatedFrame) -> &[ValidatedDelta] {
     match message {
-        ScreenedFrame::Delta(delta) => std::slice::from_ref(delta),
-        ScreenedFrame::Deltas(deltas, _) => deltas,
+        ValidatedFrame::Delta(delta) => std::slice::from_ref(delta),
+        ValidatedFrame::Deltas(deltas, _) => deltas,
         _ => &[],
     }
 }
@@ -71,8 +73,14 @@ pub(super) struct Messages {
 }
 
 impl Messages {
-    /// Returns a message's number. A new message is validated with the fleet-wide screener `all` and stored.
-    pub(super) fn number(&mut self, now: Time, topic: Topic, payload: Vec<u8>, all: &Screener) -> u32 {
+    /// Returns a message's number. A new message is validated with the fleet-wide validator `all` and stored.
+    pub(super) fn number(
+        &mut self,
+        now: Time,
+        topic: Topic,
+        payload: Vec<u8>,
+        all: &MessageValidator,
+    ) -> u32 {
         self.forget(now.saturating_sub(KEPT_FOR));
         let digest = Sha256::digest(&payload);
         let mut hash = [0; 16];
@@ -80,19 +88,19 @@ impl Messages {
         if let Some(number) = self.by_hash.get(&hash) {
             return *number;
         }
-        let (space, frame) = all.screen_gossip(topic, &payload);
+        let (space, frame) = all.validate_gossip(topic, &payload);
         let deltas = deltas_in(&frame);
-        if let Some(ScreenedDelta::Verified(_, Some(incarnation))) = deltas.first() {
+        if let Some(ValidatedDelta::Verified(_, Some(incarnation))) = deltas.first() {
             all.learn_incarnation(incarnation.clone());
         }
         let is_data = !deltas.is_empty();
-        // If even the fleet-wide screener cannot verify it, each node validates it separately.
-        let judged = !deltas.iter().any(|delta| matches!(delta, ScreenedDelta::Unverified(_)))
-            && !matches!(frame, ScreenedFrame::Announcement(ScreenedAnnouncement::Unverified(_)));
-        let screened = judged.then_some((space, frame));
+        // If even the fleet-wide validator cannot verify it, each node validates it separately.
+        let judged = !deltas.iter().any(|delta| matches!(delta, ValidatedDelta::Unverified(_)))
+            && !matches!(frame, ValidatedFrame::Announcement(ValidatedAnnouncement::Unverified(_)));
+        let validated = judged.then_some((space, frame));
         let payload = Arc::from(payload);
         let number = self.first + self.held.len() as u32;
-        self.held.push_back(Message { topic, payload, hash, published: now, screened, is_data });
+        self.held.push_back(Message { topic, payload, hash, published: now, validated, is_data });
         self.by_hash.insert(hash, number);
         number
     }

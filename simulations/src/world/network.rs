@@ -17,7 +17,7 @@ use starling_crdt::replica::Input;
 use super::World;
 use super::connections::Connection;
 use super::event::{Dial, Event};
-use super::link::{Added, Way};
+use super::link::{Direction, Impairment};
 use super::node::{address, place};
 use super::queue::{MILLISECOND, SECOND, Time};
 use super::reach::Scope;
@@ -79,15 +79,14 @@ impl World {
     }
 
     /// Heals a partition.
-    #[doc(alias = "heal")]
-    pub fn mend(&mut self, handle: u64) {
+    pub fn heal(&mut self, handle: u64) {
         self.reach.heal(handle);
         self.trace_note(0, b"mend");
         self.reachability_changed();
     }
 
     /// Applies an impairment to the links in `scope`, and returns its handle.
-    pub(crate) fn impair(&mut self, fault: usize, scope: Scope, added: Added) -> u64 {
+    pub(crate) fn impair(&mut self, fault: usize, scope: Scope, added: Impairment) -> u64 {
         self.reach.add(fault, scope, added)
     }
 
@@ -226,7 +225,7 @@ impl World {
         let connection = Connection {
             ends: [node, to],
             processes: numbers,
-            ways: [Way::default(), Way::default()],
+            ways: [Direction::default(), Direction::default()],
             stalled: [Vec::new(), Vec::new()],
             cut: None,
         };
@@ -275,7 +274,7 @@ impl World {
             process.asked.remove(asked);
         }
         for (peer, id) in open {
-            self.deliver(node, Input::Answered { peer, id, answer: Err("connection lost".into()) }, 0);
+            self.deliver(node, Input::Response { peer, id, answer: Err("connection lost".into()) }, 0);
         }
         self.deliver(node, Input::PeerDown { peer }, 0);
     }

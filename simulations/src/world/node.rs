@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use starling_crdt::base::address::Address;
 use starling_crdt::base::id::AuthorKey;
 use starling_crdt::base::identity::Identity;
-use starling_crdt::protocol::gossip::Screener;
+use starling_crdt::protocol::gossip::MessageValidator;
 use starling_crdt::replica::FreshnessReport;
 use starling_crdt::replica::{Input, Replica};
 use starling_crdt::view::Reader;
@@ -17,7 +17,7 @@ use super::disk::{Disk, SimStore};
 use super::gossip::Neighbourhood;
 use super::queue::Time;
 use crate::scenario::{Hostility, Region};
-use crate::world::fault_injection::Trouble;
+use crate::world::fault_injection::DiskFaults;
 
 /// The address at which a node listens.
 pub(super) fn address(node: usize) -> Address {
@@ -81,22 +81,21 @@ pub struct Node {
     pub(crate) paused: bool,
     /// True if its machine is off, so that dials time out instead of being refused.
     pub(super) powered_off: bool,
-    pub(super) trouble: Trouble,
+    pub(super) trouble: DiskFaults,
     /// Blocked peers.
     pub(super) blocked: BTreeSet<AuthorKey>,
 }
 
 /// The peak resource use of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(alias = "peak")]
-pub struct Most {
+pub struct Peak {
     /// Queued inputs.
     pub inputs: usize,
     /// Bytes of orphans.
     pub orphans: usize,
 }
 
-impl Most {
+impl Peak {
     pub(super) fn note(&mut self, inputs: usize, orphans: usize) {
         *self = Self { inputs: self.inputs.max(inputs), orphans: self.orphans.max(orphans) };
     }
@@ -108,7 +107,7 @@ pub(super) struct Process {
     pub(super) number: u64,
     pub(super) replica: Replica<SimStore>,
     pub(super) reader: Reader,
-    pub(super) screener: Screener,
+    pub(super) validator: MessageValidator,
     pub(super) entries: super::entries::ShownEntries,
     pub(super) reports: super::retention::Reports,
     pub(super) commits: Arc<AtomicU64>,
@@ -118,7 +117,7 @@ pub(super) struct Process {
     pub(super) busy_until: Time,
     pub(super) step_scheduled: bool,
     pub(super) inbox: VecDeque<Input>,
-    pub(super) most: Most,
+    pub(super) most: Peak,
     /// Signature checks whose cost is charged to the next step.
     pub(super) unchecked: u64,
     /// Consecutive steps without inputs or effects that requested an immediate wake-up.
@@ -154,7 +153,7 @@ impl Node {
             paused: false,
             powered_off: false,
             blocked: BTreeSet::new(),
-            trouble: Trouble::default(),
+            trouble: DiskFaults::default(),
         }
     }
 
@@ -189,8 +188,8 @@ impl Node {
     }
 
     /// Returns its process's peak resource use since the last call.
-    pub(super) fn most(&mut self) -> Most {
-        let Some(process) = self.process.as_mut() else { return Most::default() };
+    pub(super) fn most(&mut self) -> Peak {
+        let Some(process) = self.process.as_mut() else { return Peak::default() };
         process.most.note(process.inbox.len(), process.replica.memory().orphans);
         std::mem::take(&mut process.most)
     }

@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use starling_crdt::base::id::AuthorKey;
 use starling_crdt::base::limits::INBOX_INPUTS_MAX;
-use starling_crdt::protocol::gossip::{ScreenedAnswer, ScreenedRequest};
+use starling_crdt::protocol::gossip::{ValidatedRequest, ValidatedResponse};
 use starling_crdt::replica::Input;
 
 use super::World;
 use super::event::{Event, Parcel};
-use super::link::Carriage;
+use super::link::DeliveryGuarantee;
 use super::queue::{SECOND, Time};
 use crate::scenario::rng::Purpose;
 
@@ -36,7 +36,13 @@ const TREE_BYTES: usize = 5;
 
 impl World {
     /// Sends a frame over a connection.
-    pub(super) fn send_parcel(&mut self, node: usize, number: u64, parcel: Parcel, carriage: Carriage) {
+    pub(super) fn send_parcel(
+        &mut self,
+        node: usize,
+        number: u64,
+        parcel: Parcel,
+        carriage: DeliveryGuarantee,
+    ) {
         let Some((way, other)) = self.connections.way_from(node, number) else { return };
         let Some(link) = self.reach.link(node, other) else { return };
         let bytes = self.bytes_of(&parcel);
@@ -54,7 +60,7 @@ impl World {
             self.traffic.count_control(bytes as u64);
         }
         match fare.arrives {
-            None if carriage == Carriage::Stream => self.drop_connection(number),
+            None if carriage == DeliveryGuarantee::Stream => self.drop_connection(number),
             None => {
                 // Lost gossip still counts as traffic.
                 if let Parcel::Gossip { message, .. } = parcel {
@@ -127,7 +133,7 @@ impl World {
     /// Sends a request to a peer.
     pub(super) fn ask(&mut self, node: usize, peer: AuthorKey, id: u64, body: Vec<u8>) {
         let Some(connection) = self.standing(node, peer) else {
-            self.deliver(node, Input::Answered { peer, id, answer: Err("not connected".into()) }, 0);
+            self.deliver(node, Input::Response { peer, id, answer: Err("not connected".into()) }, 0);
             return;
         };
         let now = self.now;
@@ -135,7 +141,7 @@ impl World {
         process.asked.insert((peer, id), connection);
         let timeout = Event::AskTimeout { node, process: process.number, peer, id, sent_at: now };
         self.queue.schedule(now + REQUEST_TIMEOUT, timeout);
-        self.send_parcel(node, connection, Parcel::Ask { id, body: body.into() }, Carriage::Stream);
+        self.send_parcel(node, connection, Parcel::Ask { id, body: body.into() }, DeliveryGuarantee::Stream);
     }
 
     pub(super) fn ask_timed_out(
@@ -155,7 +161,7 @@ impl World {
             self.queue.schedule(deadline, Event::AskTimeout { node, process: number, peer, id, sent_at });
         } else {
             process.asked.remove(&(peer, id));
-            self.deliver(node, Input::Answered { peer, id, answer: Err("no answer in time".into()) }, 0);
+            self.deliver(node, Input::Response { peer, id, answer: Err("no answer in time".into()) }, 0);
         }
     }
 
@@ -168,12 +174,12 @@ impl World {
             return;
         }
         let Some(process) = self.nodes[to].process.as_ref() else { return };
-        let event = Input::asked(&process.screener, peer, id, body);
+        let event = Input::request(&process.validator, peer, id, body);
         let signatures = match &event {
-            Input::Asked { request: Ok(request), .. } => match request {
-                ScreenedRequest::TakeStatements { statements, .. } => statements.len(),
-                ScreenedRequest::Acks(_, acks) => acks.len(),
-                ScreenedRequest::Heartbeats(_, heartbeats) => heartbeats.len(),
+            Input::Request { request: Ok(request), .. } => match request {
+                ValidatedRequest::TakeStatements { statements, .. } => statements.len(),
+                ValidatedRequest::Acks(_, acks) => acks.len(),
+                ValidatedRequest::Heartbeats(_, heartbeats) => heartbeats.len(),
                 _ => 0,
             },
             _ => 0,
@@ -185,7 +191,7 @@ impl World {
     pub(super) fn answer(&mut self, node: usize, peer: AuthorKey, id: u64, body: Vec<u8>) {
         if let Some(connection) = self.standing(node, peer) {
             let body: Arc<[u8]> = self.as_answered(node, id, body).into();
-            self.send_parcel(node, connection, Parcel::Answer { id, body }, Carriage::Stream);
+            self.send_parcel(node, connection, Parcel::Answer { id, body }, DeliveryGuarantee::Stream);
         }
     }
 
@@ -195,11 +201,11 @@ impl World {
         if process.asked.remove(&(peer, id)).is_none() {
             return;
         }
-        let event = Input::answered(&process.screener, peer, id, body);
+        let event = Input::response(&process.validator, peer, id, body);
         let signatures = match &event {
-            Input::Answered { answer: Ok(answer), .. } => match answer {
-                ScreenedAnswer::Deltas { deltas, .. } => deltas.len(),
-                ScreenedAnswer::Statements { statements, .. } | ScreenedAnswer::Joined(statements) => {
+            Input::Response { answer: Ok(answer), .. } => match answer {
+                ValidatedResponse::Deltas { deltas, .. } => deltas.len(),
+                ValidatedResponse::Statements { statements, .. } | ValidatedResponse::Joined(statements) => {
                     statements.len()
                 }
                 _ => 0,

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 /// The reachability between the sides of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(alias = "reachability")]
-pub enum Hearing {
+pub enum Reachability {
     /// Sides cannot reach each other. A node on several sides reaches all of them.
     Apart,
     /// Frames to the first side from any other are blocked.
@@ -18,12 +17,11 @@ pub enum Hearing {
 
 /// An active network partition.
 #[derive(Clone, Debug)]
-#[doc(alias = "partition")]
 pub struct Cut {
     /// The index of the fault that caused it.
     pub fault: usize,
     /// The reachability between its sides.
-    pub hearing: Hearing,
+    pub hearing: Reachability,
     /// A bitmask of each node's sides. Nodes that are not listed are on no side.
     sides: BTreeMap<usize, u64>,
     ring: u32,
@@ -34,7 +32,7 @@ pub const SIDES_MAX: usize = 64;
 
 impl Cut {
     /// Creates a partition into `sides`. Sides beyond [`SIDES_MAX`] are ignored.
-    pub fn new(fault: usize, hearing: Hearing, sides: &[Vec<usize>]) -> Self {
+    pub fn new(fault: usize, hearing: Reachability, sides: &[Vec<usize>]) -> Self {
         let mut bits: BTreeMap<usize, u64> = BTreeMap::new();
         for (side, nodes) in sides.iter().take(SIDES_MAX).enumerate() {
             for node in nodes {
@@ -54,11 +52,11 @@ impl Cut {
         let side = |node: usize| self.sides.get(&node).copied().unwrap_or(0);
         let (from, to) = (side(from), side(to));
         match self.hearing {
-            Hearing::Alone => from | to != 0,
+            Reachability::Alone => from | to != 0,
             _ if from == 0 || to == 0 => false,
-            Hearing::Apart => from & to == 0,
-            Hearing::OneWay => from & 1 == 0 && to & 1 == 1,
-            Hearing::Ring => {
+            Reachability::Apart => from & to == 0,
+            Reachability::OneWay => from & 1 == 0 && to & 1 == 1,
+            Reachability::Ring => {
                 let distance = from.trailing_zeros().abs_diff(to.trailing_zeros());
                 distance.min(self.ring - distance) > 1
             }
@@ -70,7 +68,7 @@ impl Cut {
 mod tests {
     use super::*;
 
-    fn blocked(hearing: Hearing, sides: &[Vec<usize>], nodes: usize) -> Vec<(usize, usize)> {
+    fn blocked(hearing: Reachability, sides: &[Vec<usize>], nodes: usize) -> Vec<(usize, usize)> {
         let cut = Cut::new(0, hearing, sides);
         let pairs = (0..nodes).flat_map(|from| (0..nodes).map(move |to| (from, to)));
         pairs.filter(|(from, to)| from != to && cut.blocks(*from, *to)).collect()
@@ -78,19 +76,19 @@ mod tests {
 
     #[test]
     fn each_shape_blocks_exactly_its_links() {
-        let halves = blocked(Hearing::Apart, &[vec![0], vec![1]], 3);
+        let halves = blocked(Reachability::Apart, &[vec![0], vec![1]], 3);
         assert_eq!(halves, [(0, 1), (1, 0)]);
-        let bridge = blocked(Hearing::Apart, &[vec![0, 2], vec![1, 2]], 3);
+        let bridge = blocked(Reachability::Apart, &[vec![0, 2], vec![1, 2]], 3);
         assert_eq!(bridge, [(0, 1), (1, 0)]);
-        assert_eq!(blocked(Hearing::OneWay, &[vec![0], vec![1]], 3), [(1, 0)]);
-        let ring = blocked(Hearing::Ring, &[vec![0], vec![1], vec![2], vec![3]], 4);
+        assert_eq!(blocked(Reachability::OneWay, &[vec![0], vec![1]], 3), [(1, 0)]);
+        let ring = blocked(Reachability::Ring, &[vec![0], vec![1], vec![2], vec![3]], 4);
         assert_eq!(ring, [(0, 2), (1, 3), (2, 0), (3, 1)]);
-        assert_eq!(blocked(Hearing::Alone, &[vec![0]], 3), [(0, 1), (0, 2), (1, 0), (2, 0)]);
+        assert_eq!(blocked(Reachability::Alone, &[vec![0]], 3), [(0, 1), (0, 2), (1, 0), (2, 0)]);
     }
 
     #[test]
     fn a_released_node_is_reachable_again() {
-        let mut cut = Cut::new(0, Hearing::Apart, &[vec![0], vec![1]]);
+        let mut cut = Cut::new(0, Reachability::Apart, &[vec![0], vec![1]]);
         cut.release(1);
         assert!(!cut.blocks(0, 1) && !cut.blocks(1, 0));
     }

@@ -14,7 +14,7 @@ use starling_store::backend::Loss;
 use super::World;
 use super::event::{Event, Observation};
 use super::gossip::Neighbourhood;
-use super::node::{Most, Process, address};
+use super::node::{Peak, Process, address};
 use super::queue::Time;
 use crate::scenario::rng::Purpose;
 
@@ -23,8 +23,7 @@ const READER_BYTES: usize = 8 * 1024 * 1024;
 
 /// The way in which a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(alias = "termination")]
-pub enum Death {
+pub enum Termination {
     /// Clean shutdown: it announces its departure and closes its store.
     InOrder,
     /// Kill: everything it wrote survives.
@@ -63,7 +62,7 @@ impl World {
                 return false;
             }
         };
-        let standing = process.replica.standing_outputs();
+        let standing = process.replica.startup_outputs();
         self.nodes[node].process = Some(process);
         self.reset_old_connections(node);
         self.trace_note(node, b"start");
@@ -110,7 +109,7 @@ impl World {
         }
         Ok(Process {
             number: starts,
-            screener: replica.screener(),
+            validator: replica.validator(),
             reader: Reader::new(reader, READER_BYTES),
             replica,
             commits,
@@ -118,7 +117,7 @@ impl World {
             busy_until: self.now,
             step_scheduled: false,
             inbox: VecDeque::new(),
-            most: Most::default(),
+            most: Peak::default(),
             unchecked: 0,
             idle_steps: 0,
             entries: Default::default(),
@@ -130,8 +129,8 @@ impl World {
     }
 
     /// Ends a node's process. Returns false if it was not running.
-    pub fn end(&mut self, node: usize, death: Death) -> bool {
-        if death == Death::InOrder {
+    pub fn end(&mut self, node: usize, death: Termination) -> bool {
+        if death == Termination::InOrder {
             self.announce_leave(node);
         }
         let Some(process) = self.nodes[node].process.take() else { return false };
@@ -140,10 +139,10 @@ impl World {
         let armed = self.nodes[node].trouble.kill_at.take().is_some();
         let loss = match death {
             // Disarm a pending power cut, or it would hit the next process.
-            Death::InOrder => armed.then_some(Loss::Nothing),
-            Death::Killed => Some(Loss::Nothing),
-            Death::Unsynced => Some(Loss::All),
-            Death::Torn => {
+            Termination::InOrder => armed.then_some(Loss::Nothing),
+            Termination::Killed => Some(Loss::Nothing),
+            Termination::Unsynced => Some(Loss::All),
+            Termination::Torn => {
                 let seed = self.chance.stream(Purpose::Disk, node as u64, process.number).next();
                 Some(Loss::Some { seed })
             }
@@ -154,7 +153,7 @@ impl World {
             self.limit_again(node);
         }
         self.trace_note(node, b"end");
-        let silent = matches!(death, Death::Unsynced | Death::Torn);
+        let silent = matches!(death, Termination::Unsynced | Termination::Torn);
         self.nodes[node].powered_off = silent;
         for connection in process.links.into_values() {
             self.break_from(connection, node, silent);

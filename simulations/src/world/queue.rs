@@ -136,7 +136,7 @@ impl<E> Queue<E> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::rng::{Chance, Purpose};
+    use crate::scenario::rng::{Purpose, RandomSource};
 
     #[test]
     fn events_come_by_time_then_by_the_order_of_scheduling() {
@@ -156,7 +156,7 @@ mod tests {
     /// Compares the queue with a sorted list, for near, far and simultaneous events, with pops in between.
     #[test]
     fn events_of_any_distance_come_in_order() {
-        let mut draws = Chance::new(1).stream(Purpose::Latency, 0, 0);
+        let mut draws = RandomSource::new(1).stream(Purpose::Latency, 0, 0);
         let mut queue = Queue::default();
         let mut model = std::collections::BTreeSet::new();
         let mut now = 0;

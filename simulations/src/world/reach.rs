@@ -1,6 +1,6 @@
 //! Reachability in the simulated network: the links between nodes, their impairments and the active partitions.
 
-use super::link::{Added, Link};
+use super::link::{Impairment, Link};
 use crate::world::partition::Cut;
 
 /// The current state of the network between the nodes.
@@ -24,7 +24,7 @@ struct Overlay {
     handle: u64,
     fault: usize,
     scope: Scope,
-    added: Added,
+    added: Impairment,
 }
 
 /// The links that an impairment applies to.
@@ -154,7 +154,7 @@ impl Reach {
     }
 
     /// Applies an impairment, and returns its handle.
-    pub(crate) fn add(&mut self, fault: usize, scope: Scope, added: Added) -> u64 {
+    pub(crate) fn add(&mut self, fault: usize, scope: Scope, added: Impairment) -> u64 {
         self.handles += 1;
         self.overlays.push(Overlay { handle: self.handles, fault, scope, added });
         self.handles
@@ -169,13 +169,13 @@ impl Reach {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::world::partition::Hearing;
+    use crate::world::partition::Reachability;
 
     #[test]
     fn a_twin_is_cut_off_with_the_node_it_is_a_copy_of() {
         let mut reach = Reach::new(3, Vec::new(), Vec::new());
         reach.add_twin_of(2);
-        let cut = reach.cut(Cut::new(5, Hearing::Apart, &[vec![0], vec![1, 2]]));
+        let cut = reach.cut(Cut::new(5, Reachability::Apart, &[vec![0], vec![1, 2]]));
         assert_eq!((reach.parting(3, 0), reach.is_cut(3, 1), reach.is_cut(3, 2)), (vec![5, 5], false, false));
         reach.heal(cut);
         assert!(!reach.are_parted(3, 0));

@@ -7,7 +7,7 @@
 use super::World;
 use super::connections::Connection;
 use super::event::Event;
-use super::link::{Carriage, DIAL_RETRANSMITS};
+use super::link::{DIAL_RETRANSMITS, DeliveryGuarantee};
 use super::queue::{MILLISECOND, SECOND, Time};
 use crate::scenario::Transport;
 use crate::scenario::rng::Purpose;
@@ -65,7 +65,7 @@ impl World {
         let Some(held) = self.connections.get_mut(connection) else { return };
         let sender = held.ends[way];
         for parcel in std::mem::take(&mut held.stalled[way]) {
-            self.send_parcel(sender, connection, parcel, Carriage::Stream);
+            self.send_parcel(sender, connection, parcel, DeliveryGuarantee::Stream);
         }
     }
 }

@@ -8,12 +8,12 @@ use std::sync::atomic::Ordering;
 use starling_crdt::base::id::{DocumentName, SpaceId};
 use starling_crdt::base::limits::STEP_INPUTS_MAX;
 use starling_crdt::base::time::Now;
-use starling_crdt::replica::{Counted, Input, Note, Output, Replica};
+use starling_crdt::replica::{Input, LogEvent, Metric, Output, Replica};
 use starling_crdt::store::{Store, StoreError};
 
 use super::World;
 use super::event::{Event, Observation};
-use super::process::{Death, words};
+use super::process::{Termination, words};
 use super::queue::{MILLISECOND, Time};
 
 /// Base cost of a step, excluding signatures and the commit. Measured on one core at 3 GHz.
@@ -129,13 +129,13 @@ impl World {
             Ok(Ok(effects)) => effects,
             // The replica could not reload its state from a failing disk. Retry later, as the driver does.
             Ok(Err(error)) => {
-                let effects = vec![Output::Note(Note::StoreFault { error })];
+                let effects = vec![Output::LogEvent(LogEvent::StoreFault { error })];
                 self.after_step(node, count, effects, STORE_RETRY);
                 return;
             }
             Err(panic) => {
                 self.observe(Observation::Panicked { node, words: words(&*panic) });
-                self.end(node, Death::Killed);
+                self.end(node, Termination::Killed);
                 return;
             }
         };
@@ -170,7 +170,7 @@ impl World {
         }
         if spins {
             self.observe(Observation::Spins { node });
-            self.end(node, Death::Killed);
+            self.end(node, Termination::Killed);
             return;
         }
         self.trace.effects(now, node, &effects);
@@ -183,7 +183,7 @@ impl World {
 
     /// Carries out the effects of a step.
     pub(super) fn release(&mut self, node: usize, number: u64, effects: Vec<Output>) {
-        let admitted = effects.iter().any(|e| matches!(e, Output::Count { what: Counted::Admitted, .. }));
+        let admitted = effects.iter().any(|e| matches!(e, Output::Count { what: Metric::Admitted, .. }));
         for effect in effects {
             if !self.nodes[node].runs_as(number) {
                 return;
@@ -202,8 +202,8 @@ impl World {
                     self.publish(node, topic, payload, routing.mode, &except)
                 }
                 Output::Verdict { token, verdict } => self.handle_verdict(node, token, verdict),
-                Output::Ask { peer, id, body } => self.ask(node, peer, id, body),
-                Output::Answer { peer, id, body } => self.answer(node, peer, id, body),
+                Output::SendRequest { peer, id, body } => self.ask(node, peer, id, body),
+                Output::SendResponse { peer, id, body } => self.answer(node, peer, id, body),
                 Output::Dial { target, peer, addresses } => self.dial(node, target, peer, &addresses),
                 Output::Disconnect { peer, .. } => self.disconnect(node, peer),
                 Output::Block(peer) => {
@@ -221,13 +221,13 @@ impl World {
                 }
                 // Failure detection is measured in the shared space, which has every pair of nodes exactly once.
                 Output::MemberChanged { .. } => {}
-                Output::Count { what: Counted::FetchedBytes, by } => {
+                Output::Count { what: Metric::FetchedBytes, by } => {
                     // Fetched bytes count as useful if the step admitted any change.
                     let (useful, redundant) = if admitted { (by, 0) } else { (0, by) };
                     self.traffic.reclassify(useful, redundant);
                 }
                 Output::Count { .. } => {}
-                Output::Note(note) => self.noted(node, note),
+                Output::LogEvent(note) => self.noted(node, note),
                 // The others update the state, which has happened within the step.
                 _ => {}
             }
@@ -248,8 +248,8 @@ impl World {
         self.deliver(node, Input::Built { space, document, poison }, 0);
     }
 
-    fn noted(&mut self, node: usize, note: Note) {
-        if let (Note::StoreFault { error: StoreError::Full }, Some(fault)) =
+    fn noted(&mut self, node: usize, note: LogEvent) {
+        if let (LogEvent::StoreFault { error: StoreError::Full }, Some(fault)) =
             (&note, self.nodes[node].trouble.full)
         {
             self.fired(&[fault]);

@@ -98,8 +98,8 @@ impl Trace {
                 self.absorb(at, kind, node, &token.0.to_be_bytes());
                 return true;
             }
-            Output::Ask { body, .. } => (106, body),
-            Output::Answer { body, .. } => (107, body),
+            Output::SendRequest { body, .. } => (106, body),
+            Output::SendResponse { body, .. } => (107, body),
             Output::Changed(change) => {
                 let heads: Vec<u8> = change.heads.iter().flat_map(|head| head.0).collect();
                 self.absorb(at, 108, node, &heads);

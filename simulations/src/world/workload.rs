@@ -7,7 +7,7 @@ use starling_crdt::document::{Edit, Json};
 use starling_crdt::replica::{Condition, LocalRequest, Write};
 
 use crate::scenario::layout::{self, Layout, SHARED, SpacePlan};
-use crate::scenario::rng::{Chance, Draws, Purpose};
+use crate::scenario::rng::{Purpose, RandomSource, RandomStream};
 use crate::scenario::selector::some_of;
 use crate::scenario::workload::WRITES_MAX;
 use crate::scenario::{Behaviour, Scenario, Span, Workload};
@@ -66,7 +66,7 @@ pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedWrite> {
 
 /// Plans the writes of all spaces, in time order. Each workload has its own random streams.
 pub(crate) fn plan_spaces(scenario: &Scenario, spaces: &[SpacePlan], seed: u64) -> Vec<PlannedWrite> {
-    let chance = Chance::new(seed);
+    let chance = RandomSource::new(seed);
     let mut all = Vec::new();
     for (stream, spaces) in (0..).zip(spaces.chunk_by(|one, other| one.table == other.table)) {
         let workload = spaces[0].workload(scenario);
@@ -85,7 +85,7 @@ fn selected(
     scenario: &Scenario,
     workload: &Workload,
     spaces: &[SpacePlan],
-    draws: &mut Draws,
+    draws: &mut RandomStream,
 ) -> Vec<Writer> {
     let in_spaces = |node: usize| {
         let firsts = spaces.iter().filter_map(move |space| space.first_document_of(node));
@@ -104,7 +104,7 @@ fn plan_workload(
     workload: &Workload,
     duration: Span,
     writers: &[Writer],
-    mut draws: Draws,
+    mut draws: RandomStream,
 ) -> Vec<PlannedWrite> {
     let until = workload.until.unwrap_or(duration).0.min(duration.0);
     if writers.is_empty() || workload.documents == 0 || workload.rate <= 0.0 {
@@ -152,7 +152,7 @@ fn plan_workload(
 }
 
 /// The nodes that write in the shared space.
-pub(crate) fn writers(scenario: &Scenario, layout: &Layout, chance: &Chance) -> Vec<usize> {
+pub(crate) fn writers(scenario: &Scenario, layout: &Layout, chance: &RandomSource) -> Vec<usize> {
     let shared = std::slice::from_ref(&layout.spaces[SHARED]);
     let writers = selected(scenario, &scenario.workload, shared, &mut chance.stream(Purpose::Workload, 1, 0));
     writers.into_iter().map(|writer| writer.node).collect()
@@ -182,7 +182,7 @@ fn chosen(weights: &[u64], draw: u64) -> u32 {
     weights.partition_point(|sum| *sum <= draw).min(weights.len() - 1) as u32
 }
 
-fn weighted(weights: &[u64; 4], draws: &mut Draws) -> usize {
+fn weighted(weights: &[u64; 4], draws: &mut RandomStream) -> usize {
     let mut left = draws.below(weights.iter().sum::<u64>().max(1));
     for (index, weight) in weights.iter().enumerate() {
         if left < *weight {

@@ -130,6 +130,6 @@ fn exists_after(history: &History, change: Change) -> bool {
     let mut history = history.clone();
     history.add_change(change);
     let charter = Charter::new(&history, Rules::INTENDED);
-    let clean = clean::judge(&charter, &history.all()).clean;
+    let clean = clean::classify(&charter, &history.all()).clean;
     document::show(&charter, clean, 0).exists
 }

@@ -93,7 +93,7 @@ async fn listen(client: &Client, space: &str, to: &mpsc::Sender<Event>) {
     let mut failures = 0;
     loop {
         if let Ok(mut watch) = client.watch(space, WatchQuery::default()).await {
-            watch.set_patience(Duration::ZERO);
+            watch.set_reconnect_timeout(Duration::ZERO);
             failures = 0;
             while let Ok(change) = watch.next().await {
                 emit(to, Event::Change { change }).await;

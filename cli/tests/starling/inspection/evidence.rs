@@ -65,7 +65,7 @@ impl Stepped {
 
     fn take(&mut self, rogue: &Rogue, document: &str, changes: &[&Made]) {
         let (space, frame) =
-            self.replica.screener().screen_gossip(rogue.topic(), &rogue.payload(document, changes));
+            self.replica.validator().validate_gossip(rogue.topic(), &rogue.payload(document, changes));
         let from = AuthorKey([9; 32]);
         self.step(vec![Input::Gossip { from, token: MessageToken(self.seconds), space, frame }]);
     }

@@ -7,14 +7,14 @@ mod value;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::authors::Authors;
-use super::{Finding, Loss, Wrong};
+use super::{Fault, Finding, Loss};
 use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName};
 use crate::base::time::WallTime;
 use crate::history::Source;
 use crate::history::chunk::ChangeChunk;
 use crate::history::delta::VerifiedDelta;
 use crate::history::{DocumentHistory, Misfit};
-use crate::protocol::admission::screen_stored_delta;
+use crate::protocol::admission::validate_stored_delta;
 use crate::store::catalog::Catalog;
 use crate::store::tables::{
     DeltaRecord, DocumentRecord, ForkRecord, FrontierRecord, MetaRecord, QuarantineRecord, delta_key,
@@ -32,7 +32,7 @@ pub(crate) struct Checked {
     /// The record derived from its history; `None` if it has no changes.
     pub(crate) record: Option<DocumentRecord>,
     /// The findings, and the repairs for them.
-    pub(crate) wrong: Wrong,
+    pub(crate) wrong: Fault,
 }
 
 /// A stored delta that passed verification.
@@ -65,7 +65,7 @@ impl<'c> DocumentCheck<'c> {
         Self {
             space,
             name,
-            result: Checked { wrong: Wrong { document, ..Wrong::default() }, ..Checked::default() },
+            result: Checked { wrong: Fault { document, ..Fault::default() }, ..Checked::default() },
             valid: Vec::new(),
             history: DocumentHistory::default(),
             latest: None,
@@ -279,7 +279,7 @@ impl<'c> DocumentCheck<'c> {
                     "quarantine",
                     format!("change {hash} is visible but depends on a quarantined change"),
                 );
-                let row = QuarantineRecord::of_what_rests(None);
+                let row = QuarantineRecord::of_descendant(None);
                 let key = self.space.index.quarantined(&self.name, hash);
                 self.result.wrong.mend.put(Table::Quarantine, key, &row);
             }
@@ -400,7 +400,7 @@ fn verify_delta_row(
         record(value, "delta record").map_err(|error| format!("{place} cannot be read: {error}"))?;
     let incarnation = space.incarnation(actor).ok_or_else(|| format!("{place} has no incarnation"))?;
     let delta = stored.clone().into_delta(space.space, name.clone(), actor, first_seq);
-    let delta = screen_stored_delta(delta, incarnation).map_err(|error| format!("{place}: {error}"))?;
+    let delta = validate_stored_delta(delta, incarnation).map_err(|error| format!("{place}: {error}"))?;
     if stored.admitted > delta.chunks().len() as u64 {
         return Err(format!("{place} records more accepted changes than it contains"));
     }
@@ -415,7 +415,7 @@ fn is_valid_proof(space: &Authors, name: &DocumentName, key: &[u8], proof: &Fork
     let Some((actor, seq)) = delta_key(key) else { return false };
     let Some(incarnation) = space.incarnation(actor) else { return false };
     let change_at = |bytes: &[u8]| {
-        let delta = crate::protocol::admission::screen_encoded_delta(bytes).ok()?;
+        let delta = crate::protocol::admission::decode_delta(bytes).ok()?;
         let delta = VerifiedDelta::verify_stored(delta, incarnation).ok()?;
         let of_here = delta.delta().document == *name;
         let at = |chunk: &&ChangeChunk| chunk.seq == seq;

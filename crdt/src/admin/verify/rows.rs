@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::space::SpaceCheck;
-use super::{Verifier, Wrong};
+use super::{Fault, Verifier};
 use crate::base::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::protocol::connect::PeerRecord;
-use crate::protocol::membership::SightingRecord;
+use crate::protocol::membership::StoredMember;
 use crate::store::retention::{self, Kind};
 use crate::store::tables::{
     DeltaRecord, DocumentRecord, MetaRecord, RequestRecord, SpaceIndex, delta_key, frontier_key, named_key,
@@ -160,7 +160,7 @@ pub(super) fn highest_counters(store: &dyn StoreRead) -> Result<MetaRecord, Stor
 
 /// Checks rows that nothing else depends on: request IDs, known peers and member states. Damaged ones are set aside.
 pub(super) fn check_independent_rows(verifier: &mut Verifier<'_, '_>) -> Result<(), StoreError> {
-    let mut wrong = Wrong::default();
+    let mut wrong = Fault::default();
     walk_prefix(verifier.store, Table::Requests, &[], |key, value| {
         if let Err(error) = record::<RequestRecord>(value, "request record") {
             wrong.add_finding("request", format!("a stored request ID: {error}"));
@@ -178,7 +178,7 @@ pub(super) fn check_independent_rows(verifier: &mut Verifier<'_, '_>) -> Result<
     })?;
     walk_prefix(verifier.store, Table::Sightings, &[], |key, value| {
         let member = key.get(4..).and_then(AuthorKey::from_slice);
-        if member.is_none() || record::<SightingRecord>(value, "sighting record").is_err() {
+        if member.is_none() || record::<StoredMember>(value, "sighting record").is_err() {
             wrong.add_finding("sighting", "a member's last-seen record cannot be read");
             wrong.mend.set_aside(Table::Sightings, key, value);
         }

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Aside, Finding, Loss, Report, Wrong, repeated, verify};
+use super::{Aside, Fault, Finding, Loss, Report, repeated, verify};
 use crate::base::codec::Signable;
 use crate::base::id::{DocumentName, SpaceId};
 use crate::store::{StoreError, StoreRead, Table};
@@ -33,9 +33,8 @@ pub enum Damage {
 }
 
 /// The result of a repair request to the replica.
-#[doc(alias = "repaired")]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Mended {
+pub struct Repaired {
     /// The faults that were repaired.
     pub findings: Vec<Finding>,
     /// The changes lost. They are being requested from other nodes.
@@ -65,8 +64,7 @@ impl Aside {
 }
 
 /// Callback that asks the replica for a repair, given the digests of the rows already saved.
-#[doc(alias = "repair")]
-pub type AskToMend<'r> = dyn FnMut(Damage, BTreeSet<AsideDigest>) -> Result<Mended, StoreError> + 'r;
+pub type RepairRequester<'r> = dyn FnMut(Damage, BTreeSet<AsideDigest>) -> Result<Repaired, StoreError> + 'r;
 
 /// The callbacks that online repair needs from the replica's driver.
 pub struct Running<'r> {
@@ -75,7 +73,7 @@ pub struct Running<'r> {
     /// Saves rows elsewhere. They must be durable when it returns.
     pub keep: &'r mut dyn FnMut(&[Aside]) -> Result<(), StoreError>,
     /// Sends a repair request to the replica.
-    pub mend: &'r mut AskToMend<'r>,
+    pub mend: &'r mut RepairRequester<'r>,
 }
 
 /// Repairs the store of a running replica that holds `spaces`. Returns the first pass's report.
@@ -98,7 +96,7 @@ pub fn repair_running(spaces: &[SpaceId], mut running: Running<'_>) -> Result<Re
 }
 
 impl Running<'_> {
-    fn repair(&mut self, wrong: &mut Wrong) -> Result<(), StoreError> {
+    fn repair(&mut self, wrong: &mut Fault) -> Result<(), StoreError> {
         match wrong.document.clone() {
             Some((space, document)) => self.document(wrong, space, document),
             None => self.rows(&wrong.mend.aside),
@@ -117,18 +115,18 @@ impl Running<'_> {
     /// Has the replica check and repair a document. Its findings replace those from the snapshot.
     fn document(
         &mut self,
-        wrong: &mut Wrong,
+        wrong: &mut Fault,
         space: SpaceId,
         document: DocumentName,
     ) -> Result<(), StoreError> {
         let mut saved_digests = BTreeSet::new();
-        *wrong = Wrong { document: wrong.document.take(), ..Wrong::default() };
+        *wrong = Fault { document: wrong.document.take(), ..Fault::default() };
         for _ in 0..REPAIR_TRIES_MAX {
             let response = (self.mend)(Damage::Document(space, document.clone()), saved_digests.clone());
-            let Mended { findings, losses, keep } = match response {
-                Err(error @ StoreError::Corrupt(_)) => Mended {
+            let Repaired { findings, losses, keep } = match response {
+                Err(error @ StoreError::Corrupt(_)) => Repaired {
                     findings: vec![Finding::unreadable(space, document.clone(), &error)],
-                    ..Mended::default()
+                    ..Repaired::default()
                 },
                 response => response?,
             };

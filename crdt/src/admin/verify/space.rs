@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::authors::Authors;
-use super::{Finding, Wrong};
+use super::{Fault, Finding};
 use crate::base::id::{Actor, SpaceId};
 use crate::charter::{Charter, Genesis, VerifiedStatement, causal_order};
 use crate::history::incarnation::{Incarnation, VerifiedIncarnation};
@@ -27,7 +27,7 @@ pub(super) struct SpaceCheck {
     index: SpaceIndex,
     pub(super) authors: Authors,
     charter: Charter,
-    wrong: Wrong,
+    wrong: Fault,
 }
 
 impl SpaceCheck {
@@ -38,7 +38,7 @@ impl SpaceCheck {
             index: stored.index,
             authors: Authors::new(id, stored.index),
             charter: Charter::new(genesis),
-            wrong: Wrong::default(),
+            wrong: Fault::default(),
         };
         check.statements(store)?;
         check.read_incarnations(store)?;
@@ -149,7 +149,7 @@ impl SpaceCheck {
     }
 
     /// Takes the findings and repairs collected since the last call.
-    pub(super) fn take_wrong(&mut self) -> Wrong {
+    pub(super) fn take_wrong(&mut self) -> Fault {
         std::mem::take(&mut self.wrong)
     }
 }
@@ -187,6 +187,6 @@ mod tests {
         let mut store = MemoryStore::new(StoreId([1; 16]));
         store.commit(&rows).unwrap();
         let mut check = SpaceCheck::open(&store, id, &stored).unwrap();
-        assert_eq!(check.take_wrong(), Wrong::default());
+        assert_eq!(check.take_wrong(), Fault::default());
     }
 }

@@ -1,7 +1,7 @@
 //! A cache of valid signatures, for running many nodes in one process.
 //!
 //! The cache never changes a verdict. It holds only signatures that were verified or made in this process, keyed by a
-//! hash of key, bytes and signature; any other signature is checked. It is off outside [`remembering`], because a
+//! hash of key, bytes and signature; any other signature is checked. It is off outside [`with_signature_cache`], because a
 //! single node sees most signatures only once.
 //!
 //! It is per thread rather than per replica, so that all nodes of a simulation share it.
@@ -24,8 +24,7 @@ thread_local! {
 
 /// Runs `work` with the signature cache enabled on this thread, so that each valid signature is checked once. Nested
 /// calls share the outer cache.
-#[doc(alias = "cache")]
-pub fn remembering<T>(work: impl FnOnce() -> T) -> T {
+pub fn with_signature_cache<T>(work: impl FnOnce() -> T) -> T {
     /// Drops the cache, even if `work` panics.
     struct Forget;
     impl Drop for Forget {
@@ -108,7 +107,7 @@ mod tests {
             (checks, verdict)
         };
         assert_eq!(checks(one.key(), &signable, &signature), (1, Ok(())), "nothing is remembered yet");
-        remembering(|| {
+        with_signature_cache(|| {
             assert_eq!(checks(one.key(), &signable, &signature), (1, Ok(())));
             assert_eq!(checks(one.key(), &signable, &signature), (0, Ok(())));
             let own = two.sign(&other);

@@ -146,7 +146,7 @@ impl DeletionConflict {
     /// Builds the conflict: the visible document, each editor's version if the fields were removed, and the deletions.
     pub(super) fn conflict(&self, view: &View<'_, automerge::Automerge>) -> Result<Conflict, Crashed> {
         let shown = view.json(&view.root().node)?;
-        let mut bytes = shown.weight();
+        let mut bytes = shown.estimated_size();
         let mut omitted = self.deletions.len().saturating_sub(VERSIONS_MAX);
         // The highest ranked edit is first. No single operation wrote these values, so their operation counter is 0.
         let mut values: Vec<ConflictValue> =
@@ -158,7 +158,7 @@ impl DeletionConflict {
             }
             let version = view.within(&view.scope.after(*edit)).json(&view.root().node)?;
             if values[0].value.as_ref() != Some(&version) {
-                bytes += version.weight();
+                bytes += version.estimated_size();
                 values.push(attributed_to_change(view.scope, Some(version), *edit, 0));
             }
         }

@@ -216,7 +216,7 @@ impl<R: ReadDoc> View<'_, R> {
                 {
                     continue;
                 }
-                bytes += value.weight();
+                bytes += value.estimated_size();
             }
             findings.alternatives.push(candidate);
         }

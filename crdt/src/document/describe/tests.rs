@@ -16,15 +16,15 @@ fn json(text: &str) -> Json {
     Json::parse(text).expect("JSON")
 }
 
-fn words(description: &Telling) -> Vec<String> {
-    let word = |told: &Told| {
+fn words(description: &ChangeDescription) -> Vec<String> {
+    let word = |told: &OperationDescription| {
         let deed = match &told.deed {
-            Deed::Set(value) => format!("set {}", value.to_text()),
-            Deed::Remove => "remove".to_owned(),
-            Deed::Increment(by) => format!("add {by}"),
-            Deed::Insert(value) => format!("insert {}", value.to_text()),
-            Deed::InsertText(text) => format!("write {text:?}"),
-            Deed::RemoveText(count) => format!("erase {count}"),
+            OperationKind::Set(value) => format!("set {}", value.to_text()),
+            OperationKind::Remove => "remove".to_owned(),
+            OperationKind::Increment(by) => format!("add {by}"),
+            OperationKind::Insert(value) => format!("insert {}", value.to_text()),
+            OperationKind::InsertText(text) => format!("write {text:?}"),
+            OperationKind::RemoveText(count) => format!("erase {count}"),
         };
         format!("{} {deed}{}", told.pointer, if told.gone { " gone" } else { "" })
     };
@@ -54,7 +54,7 @@ fn each_kind_of_operation_is_described_with_its_pointer() {
     let all: Vec<&[u8]> = std::iter::once(&first).chain(&rest[..5]).map(Vec::as_slice).collect();
     let mut before = Document::new();
     assert!(before.apply(&all).is_empty());
-    let told: Vec<_> = before.tell(&all).expect("sound").iter().map(words).collect();
+    let told: Vec<_> = before.describe(&all).expect("sound").iter().map(words).collect();
     assert_eq!(told[0], [r#"/a set {"b":[1,{"c":null}],"t":{"$text":"héllo"}}"#, r#"/n set {"$counter":2}"#]);
     // The element is at position 1 again, after one insertion and one removal before it.
     assert_eq!(told[1], ["/a/b/1/c set 7"]);
@@ -64,12 +64,12 @@ fn each_kind_of_operation_is_described_with_its_pointer() {
     text.sort_unstable();
     assert_eq!(text, [r#"/a/t erase 4"#, r#"/a/t write "i!""#]);
     assert_eq!(told[5], ["/a/b remove gone"]);
-    let last = document.tell(&[&rest[5]]).expect("sound");
+    let last = document.describe(&[&rest[5]]).expect("sound");
     assert_eq!(words(&last[0]), [""; 0], "a deletion keeps the fields");
     let commit = Commit { actor: Actor([1; 16]), time_seconds: 0, message: None };
     let cleared = before.edit_in_early_form(commit, &Edit::Remove).expect("fits").changes.remove(0).bytes;
-    assert_eq!(words(&before.tell(&[&cleared]).expect("sound")[0]), ["/a remove", "/n remove"]);
-    let lost = before.tell(&[&rest[0]]).expect("sound");
+    assert_eq!(words(&before.describe(&[&cleared]).expect("sound")[0]), ["/a remove", "/n remove"]);
+    let lost = before.describe(&[&rest[0]]).expect("sound");
     assert!(words(&lost[0])[0].ends_with(" gone"), "{lost:?}");
 }
 
@@ -81,7 +81,7 @@ fn an_edit_of_a_removed_element_is_described_where_the_element_was() {
         let unset = |pointer: String| Edit::Unset { pointer: pointer.parse().expect("a pointer") };
         let inside = edit(&mut document, 1, &unset(format!("/l/{position}/a")));
         edit(&mut document, 1, &unset(format!("/l/{position}")));
-        let told = document.tell(&[&inside]).expect("a description");
+        let told = document.describe(&[&inside]).expect("a description");
         assert_eq!(words(&told[0]), [format!("/l/{position}/a remove gone")]);
     }
 }
@@ -98,7 +98,7 @@ fn a_resolution_is_described_as_setting_the_kept_value() {
         assert!(here.apply(&[&bytes]).is_empty());
         let shown = here.read(Some(&pointer), None).expect("there").to_text();
         let bytes = edit(&mut here, 1, &Edit::Resolve { pointer, value: None });
-        let description = here.tell(&[&bytes]).expect("sound").remove(0);
+        let description = here.describe(&[&bytes]).expect("sound").remove(0);
         assert_eq!(words(&description), [format!("{place} set {shown}")]);
         assert_eq!(here.conflicts(), Ok(vec![]));
     }
@@ -107,13 +107,13 @@ fn a_resolution_is_described_as_setting_the_kept_value() {
 #[test]
 fn the_description_of_a_large_change_is_truncated() {
     let mut document = Document::new();
-    let members: Vec<_> = (0..TOLD_OPS_MAX + 200).map(|n| format!("\"k{n:05}\": {n}")).collect();
+    let members: Vec<_> = (0..DESCRIBED_OPS_MAX + 200).map(|n| format!("\"k{n:05}\": {n}")).collect();
     let bytes = edit(&mut document, 1, &put(&format!("{{{}}}", members.join(","))));
-    let description = document.tell(&[&bytes]).expect("sound").remove(0);
-    assert_eq!((description.told.len(), description.omitted), (TOLD_OPS_MAX, 200));
+    let description = document.describe(&[&bytes]).expect("sound").remove(0);
+    assert_eq!((description.told.len(), description.omitted), (DESCRIBED_OPS_MAX, 200));
 }
 
 #[test]
 fn invalid_change_bytes_are_rejected() {
-    assert_eq!(Document::new().tell(&[b"no change"]), Err(ReadError::Crash));
+    assert_eq!(Document::new().describe(&[b"no change"]), Err(ReadError::Crash));
 }

@@ -22,7 +22,7 @@ use crate::document::index::Index;
 use crate::document::merge::Scope;
 use crate::document::tag::{Intent, Tag};
 use crate::document::write::Writer;
-use crate::document::{DELETION_MESSAGE, Document, Json, Origin, PoisonReason, bridge};
+use crate::document::{DELETION_MESSAGE, Document, Json, Origin, RejectionReason, bridge};
 use crate::history::chunk::ChangeChunk;
 
 /// Action that ends a transaction.
@@ -263,7 +263,7 @@ impl Document {
             None => {
                 Ok(LocalChange { chunk: ChangeChunk::parse(&bytes).map_err(|_| EditError::Crash)?, bytes })
             }
-            Some(PoisonReason::NoRoom) => Err(EditError::Exhausted),
+            Some(RejectionReason::NoRoom) => Err(EditError::Exhausted),
             Some(_) => Err(EditError::Crash),
         }
     }

@@ -200,12 +200,12 @@ impl Trial {
             PatchStep::Remove { path } => self.remove(path).map(drop),
             PatchStep::Move { from, path } if from != path => {
                 let value = self.remove(from)?;
-                self.read_bytes += value.weight();
+                self.read_bytes += value.estimated_size();
                 self.write(path, value, true)
             }
             PatchStep::Copy { from, path } => {
                 let value = place(&mut self.value, from.steps())?.clone();
-                self.read_bytes += value.weight();
+                self.read_bytes += value.estimated_size();
                 self.write(path, value, true)
             }
             PatchStep::Move { .. } | PatchStep::Test { .. } => Some(()),

@@ -30,7 +30,7 @@ impl Reads {
             return Ok(None);
         };
         let value = writer.view().json(&entry.node)?;
-        self.bytes_left = self.bytes_left.checked_sub(value.weight()).ok_or(EditError::TooLarge)?;
+        self.bytes_left = self.bytes_left.checked_sub(value.estimated_size()).ok_or(EditError::TooLarge)?;
         Ok(Some(value))
     }
 

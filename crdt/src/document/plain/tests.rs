@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::base::id::Actor;
-use crate::document::PoisonReason;
+use crate::document::RejectionReason;
 use crate::history::chunk::ChangeChunk;
 
 const ACTORS: u8 = 3;
@@ -82,7 +82,7 @@ impl Twins {
     fn receive_concurrent(&mut self, before: &mut Document, actor: u8, edit: &Edit) {
         let Ok(edited) = before.edit(by(actor), edit) else { return };
         let changes: Vec<&[u8]> = edited.changes.iter().map(|change| change.bytes.as_slice()).collect();
-        let refused: Vec<PoisonReason> =
+        let refused: Vec<RejectionReason> =
             self.whole.apply(&changes).into_iter().map(|poison| poison.reason).collect();
         assert_eq!(refused, []);
         self.plain = PlainDocument::take(&mut self.whole.clone());

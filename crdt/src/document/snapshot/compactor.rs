@@ -7,7 +7,7 @@ use super::{Aliases, KeptAction, Snapshot, extract};
 use crate::base::id::ChangeHash;
 use crate::document::capacity::Capacity;
 use crate::document::index::{ChangeRef, Clock, Index, Kind, OpRef};
-use crate::document::{PoisonReason, validate};
+use crate::document::{RejectionReason, validate};
 use crate::history::HistoryTotals;
 use crate::history::chunk::{Action, ChangeChunk, Scalar};
 
@@ -64,17 +64,17 @@ impl Compactor {
     }
 
     /// Returns true if a rejection is final, meaning that the whole history would give it too.
-    pub(crate) fn is_final_rejection(&self, reason: PoisonReason) -> bool {
+    pub(crate) fn is_final_rejection(&self, reason: RejectionReason) -> bool {
         // These four reasons can also mean that the change refers to something that the snapshot dropped.
-        use PoisonReason::{Dependency, Predecessor, UnknownElement, UnknownObject};
+        use RejectionReason::{Dependency, Predecessor, UnknownElement, UnknownObject};
         self.index.base().is_none()
             || !matches!(reason, Dependency(_) | Predecessor | UnknownElement | UnknownObject)
     }
 
     /// Validates a change and adds it to the history.
-    pub(crate) fn add(&mut self, chunk: ChangeChunk, bytes: Vec<u8>) -> Result<(), PoisonReason> {
+    pub(crate) fn add(&mut self, chunk: ChangeChunk, bytes: Vec<u8>) -> Result<(), RejectionReason> {
         if !Capacity::new().accepts(self.index.working(), &chunk) {
-            return Err(PoisonReason::NoRoom);
+            return Err(RejectionReason::NoRoom);
         }
         validate::admit(&mut self.index, &chunk, &bytes)?;
         self.predecessor_pairs.extend(self.index.last_predecessors().iter().map(|(value, op)| (*op, *value)));

@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use super::attempts::Attempts;
 use super::retry::Retry;
 use super::wanted::Worth;
-use super::{PRUNE_RETURN_MAX, SPARED_TIME};
+use super::{PRUNE_EXEMPTION, PRUNE_RETURN_MAX};
 use crate::base::address::{Address, decode_addresses};
 use crate::base::id::AuthorKey;
 use crate::base::limits::{ADDRESSES_MAX, PEERS_BLOCKED_MAX, PEERS_KNOWN_MAX};
@@ -39,7 +39,7 @@ pub enum AddressSource {
     /// Discovered on the local network, where any host can claim any identity.
     LocalNetwork,
     /// A heartbeat of the peer.
-    Beacon,
+    Heartbeat,
     /// The peer itself, over a connection.
     Connection,
     /// A successful dial.
@@ -319,7 +319,7 @@ impl KnownPeers {
         let mut new = source >= AddressSource::Dialled && !std::mem::replace(&mut known.reached, true);
         let (relayed, direct): (Vec<_>, Vec<_>) =
             addresses.iter().take(ADDRESSES_MAX).partition(|address| address.is_relayed());
-        if source == AddressSource::Beacon {
+        if source == AddressSource::Heartbeat {
             if !relayed.is_empty() {
                 known.attempts.on_relayed_address();
                 // A peer that needs a relay may be behind a firewall, so a connection from it does not show that it can
@@ -335,7 +335,7 @@ impl KnownPeers {
         if new || source == AddressSource::Operator {
             known.attempts.renew();
         }
-        let may_retry = source == AddressSource::Beacon && known.attempts.on_heartbeat(now);
+        let may_retry = source == AddressSource::Heartbeat && known.attempts.on_heartbeat(now);
         match source {
             AddressSource::Operator => known.retry.reset_now(now),
             _ if new && known.retry.failures() > 0 => known.retry.reset_soon(now, rng, Duration::ZERO),
@@ -376,7 +376,7 @@ impl KnownPeers {
     /// connections, so the peer's exemption from pruning is extended.
     pub(super) fn on_inbound(&mut self, now: Moment, peer: AuthorKey) {
         if let Some(known) = self.peers.get_mut(&peer).filter(|known| known.prune_exempt_until > now) {
-            known.prune_exempt_until = now + SPARED_TIME;
+            known.prune_exempt_until = now + PRUNE_EXEMPTION;
         }
     }
 

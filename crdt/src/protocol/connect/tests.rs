@@ -67,7 +67,7 @@ fn knowing(peers: std::ops::Range<u64>) -> ConnectPolicy {
     let mut policy = ConnectPolicy::new(OWN);
     for n in peers {
         let addresses = [address(&format!("host-{n}:1"))];
-        policy.on_addresses(at(0.0), &mut rng(), key(n), &addresses, AddressSource::Beacon);
+        policy.on_addresses(at(0.0), &mut rng(), key(n), &addresses, AddressSource::Heartbeat);
     }
     policy
 }
@@ -260,7 +260,7 @@ fn strangers_are_never_dialled_unless_they_are_seeds() {
 #[test]
 fn a_new_address_or_the_operator_ends_a_long_back_off() {
     let member = wanted([1]);
-    for source in [AddressSource::Beacon, AddressSource::LocalNetwork, AddressSource::Operator] {
+    for source in [AddressSource::Heartbeat, AddressSource::LocalNetwork, AddressSource::Operator] {
         let mut policy = knowing(1..2);
         let mut rng = rng();
         for round in 0..20 {
@@ -270,7 +270,7 @@ fn a_new_address_or_the_operator_ends_a_long_back_off() {
         }
         assert!(tick(&mut policy, at(1_901.0), &mut rng, &member).is_empty());
         let known = [address("host-1:1")];
-        policy.on_addresses(at(1_902.0), &mut rng, key(1), &known, AddressSource::Beacon);
+        policy.on_addresses(at(1_902.0), &mut rng, key(1), &known, AddressSource::Heartbeat);
         assert!(tick(&mut policy, at(1_902.0), &mut rng, &member).is_empty(), "nothing new");
         policy.on_addresses(at(1_903.0), &mut rng, key(1), &[address("new:1")], source);
         let actions = tick(&mut policy, at(1_903.0), &mut rng, &member);
@@ -287,7 +287,7 @@ fn addresses_that_change_all_the_time_do_not_cause_dials_all_the_time() {
     for n in 0..1_000 {
         let moment = at(f64::from(n) * 0.1);
         let new = [address(&format!("elsewhere-{n}:1"))];
-        policy.on_addresses(moment, &mut rng, key(1), &new, AddressSource::Beacon);
+        policy.on_addresses(moment, &mut rng, key(1), &new, AddressSource::Heartbeat);
         for target in targets(&tick(&mut policy, moment, &mut rng, &wanted([1]))) {
             policy.on_dial_failed(moment, &mut rng, &target);
             dials += 1;
@@ -304,8 +304,8 @@ fn the_most_trusted_addresses_are_kept_and_tried_first() {
     let operator = [address("operator:1")];
     policy.on_addresses(at(0.0), &mut rng, key(1), &operator, AddressSource::Operator);
     for n in 0..40 {
-        let beacon = [address(&format!("beacon-{n}:1"))];
-        policy.on_addresses(at(f64::from(n)), &mut rng, key(1), &beacon, AddressSource::Beacon);
+        let heartbeat = [address(&format!("beacon-{n}:1"))];
+        policy.on_addresses(at(f64::from(n)), &mut rng, key(1), &heartbeat, AddressSource::Heartbeat);
     }
     let addresses = policy.addresses(key(1));
     assert_eq!(addresses.len(), ADDRESSES_MAX);
@@ -324,7 +324,7 @@ fn stale_addresses_are_evicted_for_new_ones() {
     let old: Vec<Address> = (0..ADDRESSES_MAX).map(|n| address(&format!("old-{n}:1"))).collect();
     let new = [address("new:1")];
     policy.on_addresses(at(0.0), &mut rng, key(1), &old, AddressSource::Connection);
-    policy.on_addresses(at(7_199.0), &mut rng, key(1), &old[1..], AddressSource::Beacon);
+    policy.on_addresses(at(7_199.0), &mut rng, key(1), &old[1..], AddressSource::Heartbeat);
     policy.on_addresses(at(7_199.0), &mut rng, key(1), &new, AddressSource::Directory);
     assert!(!policy.addresses(key(1)).contains(&new[0]), "all others are better known");
     policy.on_addresses(at(7_200.0), &mut rng, key(1), &new, AddressSource::Directory);
@@ -436,7 +436,7 @@ fn changed_records_are_reported_once() {
     policy.block(at(1.0), key(3), None).unwrap();
     assert_eq!(policy.take_changed(), BTreeSet::from([key(1), key(3)]));
     let known = [address("host-2:1")];
-    policy.on_addresses(at(2.0), &mut rng(), key(2), &known, AddressSource::Beacon);
+    policy.on_addresses(at(2.0), &mut rng(), key(2), &known, AddressSource::Heartbeat);
     assert!(policy.take_changed().is_empty(), "nothing new");
     policy.unblock(at(2.0), key(3));
     assert_eq!(policy.take_changed(), BTreeSet::from([key(3)]));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Sighting;
+use super::MemberRecord;
 use crate::base::id::AuthorKey;
 use crate::base::time::Moment;
 
@@ -24,14 +24,14 @@ impl Deadlines {
     }
 
     /// Returns true if the member's deadline had expired at its check time `at`. A postponed deadline is rescheduled.
-    pub(super) fn is_expired(&mut self, at: Moment, author: AuthorKey, sighting: &mut Sighting) -> bool {
+    pub(super) fn is_expired(&mut self, at: Moment, author: AuthorKey, sighting: &mut MemberRecord) -> bool {
         sighting.check_at = sighting.deadline.filter(|deadline| *deadline > at);
         self.0.extend(sighting.check_at.map(|later| (later, author)));
         sighting.check_at.is_none() && sighting.deadline.is_some()
     }
 
     /// Schedules a check of the member no later than its deadline.
-    pub(super) fn ensure_scheduled(&mut self, author: AuthorKey, sighting: &mut Sighting) {
+    pub(super) fn ensure_scheduled(&mut self, author: AuthorKey, sighting: &mut MemberRecord) {
         if let Some(deadline) = sighting.deadline
             && sighting.check_at.is_none_or(|check_at| deadline < check_at)
         {
@@ -43,7 +43,7 @@ impl Deadlines {
     }
 
     /// Drops the check of a member.
-    pub(super) fn cancel(&mut self, author: AuthorKey, sighting: &Sighting) {
+    pub(super) fn cancel(&mut self, author: AuthorKey, sighting: &MemberRecord) {
         if let Some(at) = sighting.check_at {
             self.0.remove(&(at, author));
         }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{BEACONS_MISSED, Beacon, Presence, Reason, Seen, Sighting, State};
+use super::{HEARTBEATS_MISSED, Heartbeat, MemberRecord, Presence, Reason, Seen, State};
 use crate::base::id::AuthorKey;
 use crate::base::time::{Moment, Now};
 use crate::charter::ephemeral::Terms;
@@ -26,13 +26,13 @@ pub(crate) enum Departure {
     LeftSpace,
 }
 
-impl Beacon {
+impl Heartbeat {
     pub(super) fn is_final(&self) -> bool {
         self.leaving && [DRAINED_PERIOD, LEFT_SPACE_PERIOD].contains(&self.period_ms)
     }
 }
 
-impl Sighting {
+impl MemberRecord {
     pub(crate) fn is_ephemeral(&self) -> bool {
         self.gone_after.is_some()
     }
@@ -46,7 +46,7 @@ impl Sighting {
     }
 
     fn has_left_with(&self, period_ms: u32) -> bool {
-        self.state == State::Left && self.beacon.as_ref().is_some_and(|last| last.period_ms == period_ms)
+        self.state == State::Left && self.heartbeat.as_ref().is_some_and(|last| last.period_ms == period_ms)
     }
 }
 
@@ -61,7 +61,7 @@ impl Presence {
 
     /// The members that are expected to have the data: those that are not written off or gone, and have not left the space.
     pub(crate) fn remaining(&self) -> impl Iterator<Item = AuthorKey> {
-        let remains = |member, seen: &Sighting| {
+        let remains = |member, seen: &MemberRecord| {
             matches!(seen.state, State::Alive | State::Suspect)
                 || (!seen.has_left_space() && self.write_off(member).is_none())
         };
@@ -73,7 +73,7 @@ impl Presence {
     }
 
     /// Every member but this node, including those that are gone.
-    pub(crate) fn all_members(&self) -> impl Iterator<Item = (AuthorKey, &Sighting)> {
+    pub(crate) fn all_members(&self) -> impl Iterator<Item = (AuthorKey, &MemberRecord)> {
         self.members.iter().map(|(author, sighting)| (*author, sighting))
     }
 
@@ -110,7 +110,7 @@ impl Presence {
         let age = sighting.heard.map(|heard| heard.age(now)).unwrap_or_default();
         let before = match sighting.state {
             State::Left => age,
-            State::Away => age.saturating_sub(sighting.period() * BEACONS_MISSED),
+            State::Away => age.saturating_sub(sighting.period() * HEARTBEATS_MISSED),
             State::Alive | State::Suspect => return,
         };
         sighting.since = Seen { at: now, before };

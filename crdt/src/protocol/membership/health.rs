@@ -7,10 +7,10 @@
 
 use std::time::Duration;
 
-use super::SUSPECT_FOR;
+use super::SUSPICION_TIMEOUT;
 use crate::base::time::Moment;
 
-/// Maximum local health penalty. Each step adds [`SUSPECT_FOR`] to the timeout for all members.
+/// Maximum local health penalty. Each step adds [`SUSPICION_TIMEOUT`] to the timeout for all members.
 const PENALTY_MAX: u32 = 3;
 /// Time without further trouble after which the health penalty drops by one step.
 const PENALTY_DECAY: Duration = Duration::from_secs(30);
@@ -42,7 +42,7 @@ impl Health {
 
     /// The suspicion timeout for a member.
     pub(super) fn suspicion_timeout(&self, now: Moment, recoveries: &Recoveries) -> Duration {
-        SUSPECT_FOR * (1 + self.steps(now)) * (1 << recoveries.steps(now))
+        SUSPICION_TIMEOUT * (1 + self.steps(now)) * (1 << recoveries.steps(now))
     }
 
     fn steps(&self, now: Moment) -> u32 {
@@ -82,17 +82,17 @@ mod tests {
     fn the_suspicion_timeout_grows_to_a_bound_and_recovers() {
         let mut health = Health::default();
         let mut recoveries = Recoveries::default();
-        assert_eq!(health.suspicion_timeout(at(0), &recoveries), SUSPECT_FOR);
+        assert_eq!(health.suspicion_timeout(at(0), &recoveries), SUSPICION_TIMEOUT);
         for _ in 0..10 {
             health.penalise(at(0));
         }
-        assert_eq!(health.suspicion_timeout(at(0), &recoveries), 4 * SUSPECT_FOR);
-        assert_eq!(health.suspicion_timeout(at(31), &recoveries), 3 * SUSPECT_FOR);
-        assert_eq!(health.suspicion_timeout(at(91), &recoveries), SUSPECT_FOR);
+        assert_eq!(health.suspicion_timeout(at(0), &recoveries), 4 * SUSPICION_TIMEOUT);
+        assert_eq!(health.suspicion_timeout(at(31), &recoveries), 3 * SUSPICION_TIMEOUT);
+        assert_eq!(health.suspicion_timeout(at(91), &recoveries), SUSPICION_TIMEOUT);
         for (times, factor) in [(1, 2), (1, 4), (5, 4)] {
             (0..times).for_each(|_| recoveries.record(at(100)));
-            assert_eq!(health.suspicion_timeout(at(100), &recoveries), factor * SUSPECT_FOR);
+            assert_eq!(health.suspicion_timeout(at(100), &recoveries), factor * SUSPICION_TIMEOUT);
         }
-        assert_eq!(health.suspicion_timeout(at(161), &recoveries), SUSPECT_FOR);
+        assert_eq!(health.suspicion_timeout(at(161), &recoveries), SUSPICION_TIMEOUT);
     }
 }

@@ -10,7 +10,7 @@ use crate::base::time::Moment;
 /// Highest lag at which the missing changes count as in flight.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(2);
 /// Longest exchange that still shows that two nodes keep up with each other. It takes several round trips.
-const EXCHANGE_TIME_MAX: Duration = Duration::from_secs(5);
+const SYNC_TIME_MAX: Duration = Duration::from_secs(5);
 /// Time for which a measurement describes the present. A connected member's figure stands until the next sync.
 const FRESH_FOR: Duration = Duration::from_secs(60);
 
@@ -41,7 +41,7 @@ impl Lag {
     pub(crate) fn on_fetched(&mut self, now: Moment, since: Moment) {
         self.is_ahead = false;
         let is_close = self.measured.is_some_and(|(lag, _)| lag <= IN_FLIGHT_MAX);
-        self.kept_up_at = (is_close && now.since(since) <= EXCHANGE_TIME_MAX).then_some(now);
+        self.kept_up_at = (is_close && now.since(since) <= SYNC_TIME_MAX).then_some(now);
     }
 
     /// Records that this node has not received all that the member had.

@@ -5,15 +5,14 @@
 
 use minicbor::{Decode, Encode};
 
-use super::{BEACONS_MISSED, Presence, Reason, SUSPECT_FOR, Seen, State, VerifiedBeacon};
+use super::{HEARTBEATS_MISSED, Presence, Reason, SUSPICION_TIMEOUT, Seen, State, VerifiedHeartbeat};
 use crate::base::id::AuthorKey;
 use crate::base::time::{Moment, Now, WallTime};
 
 /// The stored state of a member.
-#[doc(alias = "StoredMember")]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
-pub struct SightingRecord {
+pub struct StoredMember {
     /// The membership state.
     #[n(0)]
     pub state: State,
@@ -28,7 +27,7 @@ pub struct SightingRecord {
     pub heard: Option<WallTime>,
     /// The last heartbeat, encoded.
     #[cbor(n(4), with = "minicbor::bytes")]
-    pub beacon: Option<Vec<u8>>,
+    pub heartbeat: Option<Vec<u8>>,
     /// The member's clock minus this node's at that heartbeat, in milliseconds.
     #[n(5)]
     pub clock_offset_ms: Option<i64>,
@@ -37,8 +36,7 @@ pub struct SightingRecord {
 impl Presence {
     /// Restores a member's stored state, unless newer information has already arrived. An invalid heartbeat is dropped.
     /// The record of a non-member is marked for deletion.
-    #[doc(alias = "restore")]
-    pub fn remember(&mut self, now: Now, author: AuthorKey, record: SightingRecord) {
+    pub fn restore(&mut self, now: Now, author: AuthorKey, record: StoredMember) {
         let Some(sighting) = self.members.get_mut(&author) else {
             self.dirty.insert(author);
             return;
@@ -46,18 +44,20 @@ impl Presence {
         if sighting.reason != Reason::NeverHeard {
             return;
         }
-        let beacon = record.beacon.and_then(|bytes| VerifiedBeacon::from_bytes(&bytes).ok());
-        let beacon = beacon.filter(|beacon| beacon.author == author && beacon.space == self.space);
-        sighting.heard = record.heard.filter(|_| beacon.is_some()).map(|heard| Seen::from_wall(now, heard));
-        sighting.summary = beacon.as_deref().map(super::roster::summary);
-        sighting.beacon = beacon;
+        let heartbeat = record.heartbeat.and_then(|bytes| VerifiedHeartbeat::from_bytes(&bytes).ok());
+        let heartbeat =
+            heartbeat.filter(|heartbeat| heartbeat.author == author && heartbeat.space == self.space);
+        sighting.heard =
+            record.heard.filter(|_| heartbeat.is_some()).map(|heard| Seen::from_wall(now, heard));
+        sighting.summary = heartbeat.as_deref().map(super::roster::summary);
+        sighting.heartbeat = heartbeat;
         sighting.clock_offset_ms = record.clock_offset_ms;
         match record.state {
             State::Alive | State::Suspect => {
                 sighting.state = State::Suspect;
                 sighting.reason = Reason::Remembered;
                 sighting.former_neighbour = record.reason == Reason::Connected;
-                let deadline = now.monotonic + (sighting.period() * BEACONS_MISSED).max(SUSPECT_FOR);
+                let deadline = now.monotonic + (sighting.period() * HEARTBEATS_MISSED).max(SUSPICION_TIMEOUT);
                 sighting.deadline = Some(deadline);
                 self.deadlines.ensure_scheduled(author, sighting);
             }
@@ -72,8 +72,7 @@ impl Presence {
 
     /// Takes the member records to store, as selected by `everybody`. `None` means that a former member's record should
     /// be deleted.
-    #[doc(alias = "take_dirty")]
-    pub fn take_news(&mut self, now: Now, everybody: Everybody) -> Vec<(AuthorKey, Option<SightingRecord>)> {
+    pub fn take_dirty(&mut self, now: Now, everybody: Everybody) -> Vec<(AuthorKey, Option<StoredMember>)> {
         self.has_new_version = false;
         let mut dirty = std::mem::take(&mut self.dirty);
         if everybody == Everybody::Too {
@@ -106,8 +105,7 @@ impl Presence {
     }
 
     /// Returns true if any state change has not been stored.
-    #[doc(alias = "is_dirty")]
-    pub fn has_news(&self) -> bool {
+    pub fn is_dirty(&self) -> bool {
         !self.dirty.is_empty()
     }
 }
@@ -121,15 +119,15 @@ pub enum Everybody {
     Too,
 }
 
-fn record(now: Now, sighting: &mut super::Sighting) -> SightingRecord {
+fn record(now: Now, sighting: &mut super::MemberRecord) -> StoredMember {
     sighting.modified = false;
     let wall = |seen: Seen| wall_of(now, seen.age(now.monotonic));
-    SightingRecord {
+    StoredMember {
         state: sighting.state,
         reason: sighting.reason,
         since: wall(sighting.since),
         heard: sighting.heard.map(wall),
-        beacon: sighting.beacon.as_ref().map(|beacon| beacon.to_bytes()),
+        heartbeat: sighting.heartbeat.as_ref().map(|heartbeat| heartbeat.to_bytes()),
         clock_offset_ms: sighting.clock_offset_ms,
     }
 }

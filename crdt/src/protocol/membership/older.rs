@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Presence, Sighting};
+use super::{MemberRecord, Presence};
 use crate::base::feature::Release;
 use crate::base::id::AuthorKey;
 use crate::charter::Label;
@@ -35,13 +35,15 @@ impl Presence {
 
     /// The members that are [expected](Self::expects) and have been heard from.
     pub(crate) fn known_members(&self) -> impl Iterator<Item = AuthorKey> {
-        self.members().filter(|(key, seen)| seen.beacon.is_some() && self.expects(*key)).map(|(key, _)| key)
+        self.members()
+            .filter(|(key, seen)| seen.heartbeat.is_some() && self.expects(*key))
+            .map(|(key, _)| key)
     }
 }
 
-impl Sighting {
+impl MemberRecord {
     /// The release in the member's last heartbeat.
     pub(crate) fn release(&self) -> Option<Release> {
-        self.beacon.as_ref().map(|last| Release::of(last.facts.version.as_str()))
+        self.heartbeat.as_ref().map(|last| Release::of(last.facts.version.as_str()))
     }
 }

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use super::{BEACON_SPACING_MIN, Presence, Progress, Reason, State, StateChange};
+use super::{HEARTBEAT_SPACING_MIN, Presence, Progress, Reason, State, StateChange};
 use crate::base::id::AuthorKey;
-use crate::base::limits::BEACON_LOST_MAX;
+use crate::base::limits::HEARTBEAT_LOST_MAX;
 use crate::base::time::Moment;
 
 /// Time for which a member may leave requests unanswered before it is suspected. It equals the longest connection
@@ -34,7 +34,7 @@ impl Presence {
         let Some(sighting) = self.members.get_mut(&author) else { return };
         let ages =
             [sighting.heard.map(|heard| heard.age(now)), sighting.confirmed.map(|(_, at)| now.since(at))];
-        if ages.into_iter().flatten().all(|age| age >= BEACON_SPACING_MIN) {
+        if ages.into_iter().flatten().all(|age| age >= HEARTBEAT_SPACING_MIN) {
             sighting.greeted = Some(fingerprint);
         }
     }
@@ -67,7 +67,7 @@ impl Presence {
         reason: Reason,
     ) -> Option<StateChange> {
         let losses = self.schedule.lost.values().filter(|counter| **counter > 0).count();
-        if self.is_connected(author) || losses >= BEACON_LOST_MAX {
+        if self.is_connected(author) || losses >= HEARTBEAT_LOST_MAX {
             self.prompt(now, author);
             return None;
         }

@@ -11,7 +11,9 @@ use std::time::Duration;
 use minicbor::{Decode, Decoder, Encode};
 
 use super::view::ENTRIES_MAX;
-use super::{Beacon, Hearsay, Liveness, Presence, Reason, Seen, ShortKey, State, StateChange, View};
+use super::{
+    Heartbeat, Liveness, Presence, Reason, RelayedHeartbeat, Seen, ShortKey, State, StateChange, View,
+};
 use crate::base::bounded::decode_list;
 use crate::base::codec::Signable;
 use crate::base::id::AuthorKey;
@@ -28,7 +30,7 @@ fn decode_entries<C>(
     decode_list(d, ctx, ENTRIES_MAX, "members in a roster")
 }
 
-pub(super) fn summary(heartbeat: &Beacon) -> u32 {
+pub(super) fn summary(heartbeat: &Heartbeat) -> u32 {
     let facts = &heartbeat.facts;
     let head = Signable::new("starling/summary")
         .bytes(heartbeat.author.as_bytes())
@@ -67,11 +69,11 @@ impl Presence {
     }
 
     /// Returns true if a heartbeat would change its author's summary, or is or follows its final departure.
-    pub(crate) fn changes_roster(&self, heartbeat: &Beacon) -> bool {
+    pub(crate) fn changes_roster(&self, heartbeat: &Heartbeat) -> bool {
         heartbeat.is_final()
             || self.member(heartbeat.author).is_none_or(|known| {
                 known.summary != Some(summary(heartbeat))
-                    || known.beacon.as_ref().is_some_and(|last| last.is_final())
+                    || known.heartbeat.as_ref().is_some_and(|last| last.is_final())
             })
     }
 
@@ -84,7 +86,8 @@ impl Presence {
         self.request(|key, own| match theirs.get(&key) {
             Some(&(counter, liveness)) => {
                 counter > own.counter()
-                    && (liveness == Liveness::Down || own.beacon.as_ref().is_some_and(|last| last.is_final()))
+                    && (liveness == Liveness::Down
+                        || own.heartbeat.as_ref().is_some_and(|last| last.is_final()))
             }
             // A view omits the ephemeral members that are gone.
             None => own.is_ephemeral() && expected.contains(&key),
@@ -98,7 +101,7 @@ impl Presence {
     }
 
     /// A request for heartbeats is a membership view that lists only their authors, and asks for no view in reply.
-    pub(super) fn request(&self, is_wanted: impl Fn(ShortKey, &super::Sighting) -> bool) -> Option<View> {
+    pub(super) fn request(&self, is_wanted: impl Fn(ShortKey, &super::MemberRecord) -> bool) -> Option<View> {
         let all = self.all_members().map(|(key, sighting)| (ShortKey::from(key), sighting));
         let wanted = all.filter(|(key, sighting)| is_wanted(*key, sighting));
         let entries = wanted.map(|(key, sighting)| (key, sighting.counter(), Liveness::Unknown));
@@ -107,14 +110,16 @@ impl Presence {
     }
 
     /// Returns the heartbeats that a leaf asks for, including this node's own.
-    pub(crate) fn requested(&self, now: Moment, request: &View) -> Vec<Hearsay> {
+    pub(crate) fn requested(&self, now: Moment, request: &View) -> Vec<RelayedHeartbeat> {
         let theirs: BTreeMap<_, _> =
             request.entries.iter().map(|(key, counter, _)| (*key, *counter)).collect();
-        let own = self.own_hearsay(now);
+        let own = self.own_relayed(now);
         let asked_for = self.all_members().filter(|(key, _)| theirs.contains_key(&(*key).into()));
-        let others = asked_for.filter_map(|(_, sighting)| sighting.hearsay(now));
-        let is_newer = |hearsay: &Hearsay| {
-            theirs.get(&hearsay.beacon.author.into()).is_some_and(|theirs| hearsay.beacon.counter > *theirs)
+        let others = asked_for.filter_map(|(_, sighting)| sighting.relayed(now));
+        let is_newer = |relayed: &RelayedHeartbeat| {
+            theirs
+                .get(&relayed.heartbeat.author.into())
+                .is_some_and(|theirs| relayed.heartbeat.counter > *theirs)
         };
         own.into_iter().chain(others).filter(is_newer).collect()
     }

@@ -11,31 +11,25 @@ use crate::base::backoff::Backoff;
 use crate::base::bucket::Rate;
 use crate::base::id::AuthorKey;
 use crate::base::jitter::between;
-use crate::base::limits::BEACON_LOST_MAX;
+use crate::base::limits::HEARTBEAT_LOST_MAX;
 use crate::base::planted::is_planted;
 use crate::base::time::Moment;
 
 /// Heartbeat interval in a small, active space. Silence is detected after 15 s.
-#[doc(alias = "HEARTBEAT_INTERVAL_MIN")]
-pub const BEACON_PERIOD_MIN: Duration = Duration::from_secs(5);
+pub const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// Maximum heartbeat interval. Rarer heartbeats would be too stale to be useful.
-#[doc(alias = "HEARTBEAT_INTERVAL_MAX")]
-pub const BEACON_PERIOD_MAX: Duration = Duration::from_secs(60 * 60);
+pub const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(60 * 60);
 /// Member count up to which the minimum heartbeat interval is used.
-#[doc(alias = "HEARTBEAT_MEMBERS_FLAT")]
-pub const BEACON_MEMBERS_FLAT: u32 = 5;
+pub const HEARTBEAT_MEMBERS_FLAT: u32 = 5;
 /// Increase in the heartbeat interval per additional member, so that a large space carries one heartbeat every four
 /// seconds. With forwarding and gossip announcements, a heartbeat costs each node up to 3 kB, so the total stays under
 /// 1 kB/s in a space of any size.
-#[doc(alias = "HEARTBEAT_INTERVAL_PER_MEMBER")]
-pub const BEACON_PERIOD_PER_MEMBER: Duration = Duration::from_secs(4);
+pub const HEARTBEAT_INTERVAL_PER_MEMBER: Duration = Duration::from_secs(4);
 /// Maximum idle backoff, in doublings. The heartbeat interval doubles with each heartbeat that reports no change.
-#[doc(alias = "idle backoff")]
-pub const CALM_DOUBLINGS_MAX: u32 = 4;
+pub const IDLE_DOUBLINGS_MAX: u32 = 4;
 /// Minimum time between two heartbeats of one node, which bounds the cost of a flapping link.
-#[doc(alias = "HEARTBEAT_SPACING_MIN")]
-pub const BEACON_SPACING_MIN: Duration = Duration::from_secs(1);
-/// Rate limit on accepting and forwarding one member's heartbeats. The rate matches [`BEACON_SPACING_MIN`], and the
+pub const HEARTBEAT_SPACING_MIN: Duration = Duration::from_secs(1);
+/// Rate limit on accepting and forwarding one member's heartbeats. The rate matches [`HEARTBEAT_SPACING_MIN`], and the
 /// burst allows for a stalled network. Excess heartbeats reach only the member's neighbours.
 pub(super) const HEARTBEAT_RATE: Rate = Rate { per_second: 1, burst: 20 };
 /// Maximum random delay before reporting a lost neighbour, so that most nodes see another's report first and skip their
@@ -46,16 +40,14 @@ pub(super) const REPORT_JITTER: Duration = Duration::from_millis(400);
 const REPEAT_SPACING: Duration = Duration::from_secs(10);
 
 /// The heartbeat interval in a space with this many members, before idle backoff.
-#[doc(alias = "heartbeat_interval")]
-pub fn own_beacon_period(members: usize) -> Duration {
-    let further = u32::try_from(members).unwrap_or(u32::MAX).saturating_sub(BEACON_MEMBERS_FLAT);
-    let grown = BEACON_PERIOD_MIN.saturating_add(BEACON_PERIOD_PER_MEMBER.saturating_mul(further));
-    grown.min(BEACON_PERIOD_MAX)
+pub fn interval_for(members: usize) -> Duration {
+    let further = u32::try_from(members).unwrap_or(u32::MAX).saturating_sub(HEARTBEAT_MEMBERS_FLAT);
+    let grown = HEARTBEAT_INTERVAL_MIN.saturating_add(HEARTBEAT_INTERVAL_PER_MEMBER.saturating_mul(further));
+    grown.min(HEARTBEAT_INTERVAL_MAX)
 }
 
 /// Fingerprints of a node's statements and documents.
-#[doc(alias = "fingerprints")]
-pub type Holdings = ([u8; 8], [u8; 8]);
+pub type Fingerprints = ([u8; 8], [u8; 8]);
 
 /// This node's heartbeat schedule and pending loss reports.
 #[derive(Debug)]
@@ -75,7 +67,7 @@ pub(super) struct HeartbeatSchedule {
     /// Time at which a neighbour's missed heartbeat last triggered an extra one.
     last_repeat: Option<Moment>,
     /// The charter and document fingerprints in the last heartbeat.
-    fingerprints: Option<Holdings>,
+    fingerprints: Option<Fingerprints>,
     /// Set when an away or left member has returned since this node's last heartbeat. It ends the idle backoff.
     pub(super) member_returned: bool,
     /// Number of consecutive heartbeats with no change, which is the backoff exponent.
@@ -117,8 +109,8 @@ const DUPLICATE_EVIDENCE_TTL_MIN: Duration = Duration::from_secs(600);
 /// Time for which evidence of a duplicate identity stays valid, given the number of other members. It outlasts the
 /// longest pause between the other process's heartbeats, with their jitter.
 fn duplicate_evidence_ttl(members: usize) -> Duration {
-    let idle_period = own_beacon_period(members + 1).saturating_mul(1 << CALM_DOUBLINGS_MAX);
-    (idle_period.min(BEACON_PERIOD_MAX) * 3 / 2).max(DUPLICATE_EVIDENCE_TTL_MIN)
+    let idle_period = interval_for(members + 1).saturating_mul(1 << IDLE_DOUBLINGS_MAX);
+    (idle_period.min(HEARTBEAT_INTERVAL_MAX) * 3 / 2).max(DUPLICATE_EVIDENCE_TTL_MIN)
 }
 
 impl HeartbeatSchedule {
@@ -161,16 +153,22 @@ impl HeartbeatSchedule {
 
     /// The current heartbeat interval, given the number of other members.
     pub(super) fn period(&self, members: usize) -> Duration {
-        Backoff::new(own_beacon_period(members + 1), BEACON_PERIOD_MAX).delay(self.idle_backoff)
+        Backoff::new(interval_for(members + 1), HEARTBEAT_INTERVAL_MAX).delay(self.idle_backoff)
     }
 
     /// Ends the idle backoff if `holdings` differ from the last heartbeat or a member has returned.
-    pub(super) fn notice(&mut self, now: Moment, rng: &mut ChaCha8Rng, holdings: Holdings, members: usize) {
+    pub(super) fn notice(
+        &mut self,
+        now: Moment,
+        rng: &mut ChaCha8Rng,
+        holdings: Fingerprints,
+        members: usize,
+    ) {
         if self.idle_backoff == 0 || !(self.member_returned || self.fingerprints != Some(holdings)) {
             return;
         }
         self.idle_backoff = 0;
-        let period = own_beacon_period(members + 1);
+        let period = interval_for(members + 1);
         self.regular = self.regular.min(now + between(rng, period / 2, period));
     }
 
@@ -179,11 +177,11 @@ impl HeartbeatSchedule {
         &mut self,
         now: Moment,
         rng: &mut ChaCha8Rng,
-        fingerprints: Holdings,
+        fingerprints: Fingerprints,
         members: usize,
     ) {
         let is_idle = self.fingerprints == Some(fingerprints) && !self.member_returned;
-        self.idle_backoff = if is_idle { CALM_DOUBLINGS_MAX.min(self.idle_backoff + 1) } else { 0 };
+        self.idle_backoff = if is_idle { IDLE_DOUBLINGS_MAX.min(self.idle_backoff + 1) } else { 0 };
         self.fingerprints = Some(fingerprints);
         self.member_returned = false;
         let period = self.period(members);
@@ -202,7 +200,7 @@ impl HeartbeatSchedule {
     /// refuted reports may still be in transit.
     pub(super) fn refute(&mut self, now: Moment, rng: &mut ChaCha8Rng, counter: u64) -> bool {
         let has_latest = counter >= self.counter;
-        if !has_latest && self.last.is_some_and(|last| now.since(last) < BEACON_SPACING_MIN) {
+        if !has_latest && self.last.is_some_and(|last| now.since(last) < HEARTBEAT_SPACING_MIN) {
             return false;
         }
         let is_first = has_latest && !self.refuting;
@@ -247,7 +245,7 @@ impl HeartbeatSchedule {
     pub(super) fn take_reports(&mut self, now: Moment) -> Vec<(AuthorKey, u64)> {
         let mut reports: Vec<_> = std::mem::take(&mut self.lost).into_iter().collect();
         reports.sort_by_key(|(_, counter)| *counter == 0);
-        for (author, counter) in reports.split_off(reports.len().min(BEACON_LOST_MAX)) {
+        for (author, counter) in reports.split_off(reports.len().min(HEARTBEAT_LOST_MAX)) {
             self.report(author, counter, now);
         }
         reports
@@ -277,6 +275,6 @@ impl HeartbeatSchedule {
 
     /// Delays `at` if necessary to keep the minimum spacing after the last heartbeat.
     fn spaced(&self, at: Moment) -> Moment {
-        self.last.map_or(at, |last| at.max(last + BEACON_SPACING_MIN))
+        self.last.map_or(at, |last| at.max(last + HEARTBEAT_SPACING_MIN))
     }
 }

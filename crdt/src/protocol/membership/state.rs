@@ -1,5 +1,5 @@
 //! The failure detector's member states (alive, suspect, away and left), their reasons, and the record kept for each
-//! member, a `Sighting`.
+//! member, a `MemberRecord`.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use minicbor::{Decode, Encode};
 
 use super::health::Recoveries;
 use super::schedule::HEARTBEAT_RATE;
-use super::{BEACON_PERIOD_MAX, BEACON_PERIOD_MIN, VerifiedBeacon};
+use super::{HEARTBEAT_INTERVAL_MAX, HEARTBEAT_INTERVAL_MIN, VerifiedHeartbeat};
 use crate::base::bucket::Bucket;
 use crate::base::id::AuthorKey;
 use crate::base::time::Moment;
@@ -102,8 +102,7 @@ pub struct StateChange {
 
 impl StateChange {
     /// Returns true for a transition between alive and suspect, in either direction.
-    #[doc(alias = "is_suspicion")]
-    pub fn is_doubt(&self) -> bool {
+    pub fn is_suspicion(&self) -> bool {
         let is_up = |state| matches!(state, State::Alive | State::Suspect);
         is_up(self.from) && is_up(self.to)
     }
@@ -138,9 +137,8 @@ pub struct Progress {
 }
 
 /// The membership record of one member.
-#[doc(alias = "MemberRecord")]
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Sighting {
+pub struct MemberRecord {
     /// The membership state.
     pub state: State,
     /// Start time of the state.
@@ -150,7 +148,7 @@ pub struct Sighting {
     /// Arrival time of the last heartbeat.
     pub heard: Option<Seen>,
     /// The last heartbeat.
-    pub beacon: Option<VerifiedBeacon>,
+    pub heartbeat: Option<VerifiedHeartbeat>,
     /// The member's clock minus this node's when the last heartbeat arrived, in milliseconds. Transit delay makes the
     /// member's clock look slow.
     pub clock_offset_ms: Option<i64>,
@@ -192,7 +190,7 @@ pub struct Sighting {
     pub(super) gone_after: Option<Duration>,
 }
 
-impl Sighting {
+impl MemberRecord {
     /// Creates the record of a member with no heartbeat yet.
     pub(super) fn new(now: Moment, state: State, reason: Reason) -> Self {
         Self {
@@ -200,7 +198,7 @@ impl Sighting {
             since: now.into(),
             reason,
             heard: None,
-            beacon: None,
+            heartbeat: None,
             clock_offset_ms: None,
             deadline: None,
             check_at: None,
@@ -225,7 +223,7 @@ impl Sighting {
 
     /// The highest heartbeat counter received, or 0.
     pub fn counter(&self) -> u64 {
-        self.beacon.as_ref().map_or(0, |beacon| beacon.counter)
+        self.heartbeat.as_ref().map_or(0, |heartbeat| heartbeat.counter)
     }
 
     /// Returns true if no heartbeat with this or a higher counter has arrived by gossip.
@@ -233,25 +231,26 @@ impl Sighting {
         counter > self.counter() || (self.second_hand && counter == self.counter())
     }
 
-    pub(super) fn store_heartbeat(&mut self, beacon: VerifiedBeacon, heard: Seen) {
+    pub(super) fn store_heartbeat(&mut self, heartbeat: VerifiedHeartbeat, heard: Seen) {
         // Keep the confirmed progress if it may have overtaken this heartbeat: it shows more changes, and arrived at
         // most one minimum interval before the heartbeat was first received.
         self.confirmed = self.confirmed.filter(|(progress, at)| {
-            progress.changes > beacon.facts.change_count
-                && heard.at.since(*at) < heard.before + BEACON_PERIOD_MIN
+            progress.changes > heartbeat.facts.change_count
+                && heard.at.since(*at) < heard.before + HEARTBEAT_INTERVAL_MIN
         });
-        if self.confirmed.is_none() && self.beacon.as_ref().is_none_or(|last| last.counter != beacon.counter)
+        if self.confirmed.is_none()
+            && self.heartbeat.as_ref().is_none_or(|last| last.counter != heartbeat.counter)
         {
             self.delivered = 0;
         }
         // The member has lost commits.
-        if self.beacon.as_ref().is_some_and(|last| last.facts.commit > beacon.facts.commit) {
+        if self.heartbeat.as_ref().is_some_and(|last| last.facts.commit > heartbeat.facts.commit) {
             self.held = Default::default();
         }
-        self.summary = Some(super::roster::summary(&beacon));
+        self.summary = Some(super::roster::summary(&heartbeat));
         // A heartbeat that a neighbour passes on may be older than the greeting.
         self.greeted = self.greeted.filter(|_| !heard.before.is_zero());
-        self.beacon = Some(beacon);
+        self.heartbeat = Some(heartbeat);
         self.heard = Some(heard);
         self.modified = true;
         self.second_hand = false;
@@ -261,8 +260,8 @@ impl Sighting {
 
     /// The member's advertised heartbeat interval, clamped to the allowed range.
     pub(super) fn period(&self) -> Duration {
-        let stated = self.beacon.as_ref().map_or(0, |beacon| beacon.period_ms);
+        let stated = self.heartbeat.as_ref().map_or(0, |heartbeat| heartbeat.period_ms);
         let stated = Duration::from_millis(u64::from(stated));
-        stated.clamp(BEACON_PERIOD_MIN, BEACON_PERIOD_MAX)
+        stated.clamp(HEARTBEAT_INTERVAL_MIN, HEARTBEAT_INTERVAL_MAX)
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use minicbor::{Decode, Decoder, Encode};
 
-use super::{BEACONS_MISSED, Presence, Reason, Seen, Sighting, State, StateChange, VerifiedBeacon};
+use super::{HEARTBEATS_MISSED, MemberRecord, Presence, Reason, Seen, State, StateChange, VerifiedHeartbeat};
 use crate::base::bounded::decode_list;
 use crate::base::id::AuthorKey;
 use crate::base::time::Moment;
@@ -81,10 +81,9 @@ fn decode_entries<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<Entry>, min
 }
 
 /// A member's heartbeat, passed on later by a neighbour.
-#[doc(alias = "RelayedHeartbeat")]
 #[derive(Clone, Debug)]
-pub struct Hearsay {
-    pub(crate) beacon: VerifiedBeacon,
+pub struct RelayedHeartbeat {
+    pub(crate) heartbeat: VerifiedHeartbeat,
     pub(crate) age: Duration,
     pub(crate) liveness: Liveness,
 }
@@ -94,12 +93,12 @@ pub struct Hearsay {
 pub(crate) struct Merged {
     pub(crate) changes: Vec<StateChange>,
     /// Heartbeats that the neighbour lacks.
-    pub(crate) newer: Vec<Hearsay>,
+    pub(crate) newer: Vec<RelayedHeartbeat>,
     /// This node's membership view, if either side can learn from sending it.
     pub(crate) reply: Option<View>,
 }
 
-pub(super) fn liveness(sighting: &Sighting) -> Liveness {
+pub(super) fn liveness(sighting: &MemberRecord) -> Liveness {
     match (sighting.state, sighting.reason) {
         (State::Alive, _) => Liveness::Up,
         (State::Suspect, _) | (_, Reason::NeverHeard) => Liveness::Unknown,
@@ -107,9 +106,13 @@ pub(super) fn liveness(sighting: &Sighting) -> Liveness {
     }
 }
 
-impl Sighting {
-    pub(super) fn hearsay(&self, now: Moment) -> Option<Hearsay> {
-        Some(Hearsay { beacon: self.beacon.clone()?, age: self.heard?.age(now), liveness: liveness(self) })
+impl MemberRecord {
+    pub(super) fn relayed(&self, now: Moment) -> Option<RelayedHeartbeat> {
+        Some(RelayedHeartbeat {
+            heartbeat: self.heartbeat.clone()?,
+            age: self.heard?.age(now),
+            liveness: liveness(self),
+        })
     }
 }
 
@@ -148,7 +151,7 @@ impl Presence {
                 differs |= reported != liveness(sighting);
                 merged.changes.extend(self.merge_liveness(now, from, author, reported));
             } else {
-                merged.newer.extend(sighting.hearsay(now));
+                merged.newer.extend(sighting.relayed(now));
             }
         }
         // A whole view omits the members that its sender takes for gone, perhaps only because it never heard of them.
@@ -157,7 +160,7 @@ impl Presence {
             let omitted = self
                 .members()
                 .filter(|(key, seen)| seen.gone_after.is_some() && !theirs.contains_key(&(*key).into()));
-            merged.newer.extend(omitted.filter_map(|(_, seen)| seen.hearsay(now)));
+            merged.newer.extend(omitted.filter_map(|(_, seen)| seen.relayed(now)));
         }
         merged.reply = (differs && !view.is_reply).then(|| View {
             entries: self.view().entries.into_iter().chain(returned).take(ENTRIES_MAX).collect(),
@@ -171,17 +174,17 @@ impl Presence {
         &mut self,
         now: Moment,
         from: AuthorKey,
-        hearsay: Hearsay,
+        relayed: RelayedHeartbeat,
     ) -> Option<StateChange> {
-        let Hearsay { beacon, age, liveness } = hearsay;
-        let author = beacon.author;
-        let leaving = beacon.leaving;
+        let RelayedHeartbeat { heartbeat, age, liveness } = relayed;
+        let author = heartbeat.author;
+        let leaving = heartbeat.leaving;
         let sighting = self.members.get_mut(&author)?;
-        if beacon.space != self.space || beacon.counter <= sighting.counter() {
+        if heartbeat.space != self.space || heartbeat.counter <= sighting.counter() {
             return None;
         }
-        self.has_new_version |= sighting.is_new_version(&beacon);
-        sighting.store_heartbeat(beacon, Seen { at: now, before: age });
+        self.has_new_version |= sighting.is_new_version(&heartbeat);
+        sighting.store_heartbeat(heartbeat, Seen { at: now, before: age });
         sighting.second_hand = true;
         let is_absent = matches!(sighting.state, State::Away | State::Left);
         let is_away = sighting.state == State::Away && sighting.reason != Reason::NeverHeard;
@@ -229,7 +232,7 @@ impl Presence {
         let change = self.set_state(author, now, State::Alive, Reason::Heard);
         let sighting = self.members.get_mut(&author)?;
         let age = sighting.heard.map_or(Duration::ZERO, |heard| heard.age(now));
-        let remaining = (sighting.period() * BEACONS_MISSED).saturating_sub(age).max(sighting.period());
+        let remaining = (sighting.period() * HEARTBEATS_MISSED).saturating_sub(age).max(sighting.period());
         sighting.deadline = Some(
             now + if sighting.former_neighbour { remaining.min(FORMER_NEIGHBOUR_TIMEOUT) } else { remaining },
         );

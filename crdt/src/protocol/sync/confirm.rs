@@ -14,7 +14,7 @@ use crate::base::bounded::decode_list;
 use crate::base::codec::{self, Signable};
 use crate::base::id::{AuthorKey, DocumentName, SpaceId, StatementId};
 use crate::base::identity::{Identity, Signature, verify};
-use crate::protocol::membership::{BeaconError, Progress, ShortKey};
+use crate::protocol::membership::{HeartbeatError, Progress, ShortKey};
 
 /// Maximum documents in one request. The rest wait for the next request.
 pub(crate) const REQUEST_DOCUMENTS_MAX: usize = 64;
@@ -257,7 +257,7 @@ impl<T: Body> Signed<T> {
     }
 
     /// Checks the signature and decodes the body. Errors and penalties are the same as for a heartbeat.
-    pub(crate) fn verify(space: SpaceId, envelope: Envelope) -> Result<Self, BeaconError> {
+    pub(crate) fn verify(space: SpaceId, envelope: Envelope) -> Result<Self, HeartbeatError> {
         let signable = signable::<T>(space, envelope.author, &envelope.body);
         verify(envelope.author, &signable, &envelope.signature)?;
         Ok(Self { body: codec::decode(&envelope.body, T::DOMAIN)?, digest: signable.hash(), envelope })
@@ -383,7 +383,7 @@ mod tests {
             Signed::<Ack>::verify(space, Envelope { body, ..sent.clone() }).err(),
             Signed::<ConfirmRequest>::verify(space, sent).err(),
         ] {
-            assert!(matches!(refused, Some(BeaconError::Signature(_))), "{refused:?}");
+            assert!(matches!(refused, Some(HeartbeatError::Signature(_))), "{refused:?}");
         }
     }
 }

@@ -12,7 +12,7 @@ use super::tiles::Tiles;
 use crate::base::bounded::decode_list;
 use crate::base::codec::{self, CodecError, Signable};
 use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName, Position, SpaceId, StatementId};
-use crate::base::limits::EXCHANGE_FRAME_BYTES_MAX;
+use crate::base::limits::SYNC_FRAME_BYTES_MAX;
 use crate::base::seal::EpochKey;
 use crate::history::ItemKey;
 use crate::history::incarnation::Incarnation;
@@ -20,14 +20,13 @@ use crate::history::proof::ForkProof;
 use crate::protocol::membership::{Liveness, Progress, Roster, View};
 
 /// Version of the anti-entropy protocol that this node implements.
-#[doc(alias = "anti-entropy version")]
-pub const EXCHANGE_VERSION: u32 = 0;
+pub const SYNC_VERSION: u32 = 0;
 
 /// Maximum length of a list whose elements may be empty on the wire.
 ///
 /// Two million such elements fit in a frame, and each can take 500 bytes of memory. No honest list reaches the limit: a
 /// statement or delta takes at least 128 bytes, and other lists are shorter.
-const LISTED_MAX: usize = EXCHANGE_FRAME_BYTES_MAX / 128;
+const LISTED_MAX: usize = SYNC_FRAME_BYTES_MAX / 128;
 /// Maximum signed items in one notice. This many heartbeats of maximum size fit in a frame.
 pub(crate) const NOTICE_ITEMS_MAX: usize = 128;
 /// Maximum items in the response to a [`Request::List`].
@@ -138,7 +137,7 @@ pub enum Request {
     },
     /// Requests the responder's sync status and the names of some items.
     #[n(8)]
-    Look(#[n(0)] Look),
+    Look(#[n(0)] StatusRequest),
     /// Asks for the items that follow one in the order of document names and actors. It is answered with
     /// [`Response::Ranges`] that hold one list, which is empty at the end or if `after` is unknown.
     #[n(41)]
@@ -253,7 +252,7 @@ impl Request {
             | Self::Fetch { space, .. }
             | Self::Offer { space, .. }
             | Self::Confirm { space, .. }
-            | Self::Look(Look { space, .. })
+            | Self::Look(StatusRequest { space, .. })
             | Self::List { space, .. }
             | Self::Retention(space, _)
             | Self::Fetched(space, _)
@@ -324,7 +323,7 @@ pub enum Response {
     Done,
     /// Response to `Reconcile`: one entry per range, in order; `None` if the fingerprints are equal.
     #[n(3)]
-    Ranges(#[cbor(n(0), decode_with = "decode_listed")] Vec<Option<RangeAnswer>>),
+    Ranges(#[cbor(n(0), decode_with = "decode_listed")] Vec<Option<RangeResponse>>),
     /// Response to `Fetch`: deltas in causal order.
     #[n(4)]
     Deltas {
@@ -344,9 +343,9 @@ pub enum Response {
     /// Response to `Confirm`: one flag for the whole space, then one per document in order.
     #[n(6)]
     Confirmed(#[n(0)] Vec<bool>),
-    /// Response to `Look`.
+    /// Response to `StatusRequest`.
     #[n(9)]
-    Looked(#[n(0)] Standing),
+    Looked(#[n(0)] SyncStatus),
     /// Response to a `Retention` request for the status.
     #[n(40)]
     Retention {
@@ -429,9 +428,8 @@ pub fn greeting_tag(space: SpaceId, asker: AuthorKey, asked: AuthorKey) -> [u8; 
 }
 
 /// The response for a range that differs.
-#[doc(alias = "RangeResponse")]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub enum RangeAnswer {
+pub enum RangeResponse {
     /// The responder's subranges, which cover the range exactly.
     #[n(0)]
     Parts(#[n(0)] Tiles),
@@ -466,9 +464,8 @@ pub struct Want {
 }
 
 /// A request for a node's sync status in a space.
-#[doc(alias = "StatusRequest")]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct Look {
+pub struct StatusRequest {
     /// The space.
     #[n(0)]
     pub space: SpaceId,
@@ -478,9 +475,8 @@ pub struct Look {
 }
 
 /// A node's sync status in a space.
-#[doc(alias = "SyncStatus")]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct Standing {
+pub struct SyncStatus {
     /// Position of the node's last commit.
     #[n(0)]
     pub position: Position,
@@ -521,7 +517,7 @@ pub struct DocumentHeads {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// The message has an unsupported version.
-    #[error("the message is of version {found}; this node speaks version {EXCHANGE_VERSION}")]
+    #[error("the message is of version {found}; this node speaks version {SYNC_VERSION}")]
     Version {
         /// The version found.
         found: u32,
@@ -540,7 +536,7 @@ impl MessageError {
 
 /// Encodes a message with a version prefix.
 pub fn encode_message<T: Encode<()>>(message: &T) -> Vec<u8> {
-    let mut bytes = codec::encode(&EXCHANGE_VERSION);
+    let mut bytes = codec::encode(&SYNC_VERSION);
     bytes.extend_from_slice(&codec::encode(message));
     bytes
 }
@@ -554,7 +550,7 @@ pub fn decode_message<'b, T: Decode<'b, ()>>(bytes: &'b [u8]) -> Result<T, Messa
     let found = decoder
         .u32()
         .map_err(|error| CodecError::Malformed { what: "exchange version", why: error.to_string() })?;
-    if found != EXCHANGE_VERSION {
+    if found != SYNC_VERSION {
         return Err(MessageError::Version { found });
     }
     let rest = bytes.get(decoder.position()..).unwrap_or_default();

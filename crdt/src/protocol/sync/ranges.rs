@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 
-use super::message::{OfferedItem, RangeAnswer};
+use super::message::{OfferedItem, RangeResponse};
 use super::tiles::{RANGES_MAX, RangeFingerprint, Tiles, cut_between};
 use crate::history::{Item, ItemKey, Items};
 
@@ -85,9 +85,8 @@ fn parts(mine: &[FingerprintTerm], limit: usize) -> Tiles {
 }
 
 /// An item on which the peer is behind, or that it lacks entirely.
-#[doc(alias = "PeerBehind")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Less {
+pub struct PeerBehind {
     /// This node's state of the item.
     pub mine: OfferedItem,
     /// The peer's sequence number; 0 if it lacks the item.
@@ -101,7 +100,11 @@ pub fn items_asked(items: &Items, asked: &Tiles) -> usize {
 
 /// Builds the response for each range in one pass over `items`; `None` if the fingerprints are equal. Also returns the
 /// number of terms that it summed.
-pub(crate) fn answer_counting(items: &Items, salt: u64, asked: &Tiles) -> (Vec<Option<RangeAnswer>>, usize) {
+pub(crate) fn answer_counting(
+    items: &Items,
+    salt: u64,
+    asked: &Tiles,
+) -> (Vec<Option<RangeResponse>>, usize) {
     let mut count = 0;
     (asked.ranges().iter().map(|range| answer_range(items, salt, range, &mut count)).collect(), count)
 }
@@ -111,7 +114,7 @@ fn answer_range(
     salt: u64,
     range: &RangeFingerprint,
     count: &mut usize,
-) -> Option<RangeAnswer> {
+) -> Option<RangeResponse> {
     let listed_max =
         if range.fingerprint == EMPTY_FINGERPRINT { LISTED_FOR_EMPTY_MAX } else { LISTED_ITEMS_MAX };
     let mine = terms(items, salt, (range.start, range.end), listed_max);
@@ -120,10 +123,10 @@ fn answer_range(
         return None;
     }
     if mine.len() > listed_max {
-        return Some(RangeAnswer::Parts(parts(&mine, RANGE_PARTS)));
+        return Some(RangeResponse::Parts(parts(&mine, RANGE_PARTS)));
     }
     let listed = items.range(range.start, range.end).map(|(key, item)| offered(key, item));
-    Some(RangeAnswer::Items(listed.collect()))
+    Some(RangeResponse::Items(listed.collect()))
 }
 
 /// Returns the ranges to request for a differing range: its parts, or the whole range if it has few items.
@@ -151,7 +154,7 @@ pub struct Reconciliation {
     /// Items on which the peer is ahead, with its sequence number.
     pub wants: BTreeMap<ItemKey, u64>,
     /// Items on which the peer is behind, or that it lacks entirely.
-    pub offers: Vec<Less>,
+    pub offers: Vec<PeerBehind>,
     /// Items whose tips have equal sequence numbers and different hashes, which indicates a fork.
     pub forked: Vec<ItemKey>,
 }
@@ -233,14 +236,14 @@ impl Reconciliation {
 
     /// Applies the response to the last request. Parts that do not cover their range exactly, items outside it and
     /// surplus entries are ignored, so a dishonest peer spoils only its own session.
-    pub fn take_answers(&mut self, items: &Items, answers: Vec<Option<RangeAnswer>>) {
+    pub fn take_answers(&mut self, items: &Items, answers: Vec<Option<RangeResponse>>) {
         let asked = std::mem::take(&mut self.asked);
         let mut differing = Vec::new();
         for (range, answer) in asked.iter().zip(answers) {
             match answer {
                 None => {}
-                Some(RangeAnswer::Parts(parts)) => differing.extend(self.differing(items, range, &parts)),
-                Some(RangeAnswer::Items(theirs)) => self.compare_items(items, range, theirs),
+                Some(RangeResponse::Parts(parts)) => differing.extend(self.differing(items, range, &parts)),
+                Some(RangeResponse::Items(theirs)) => self.compare_items(items, range, theirs),
             }
         }
         // If many ranges differ, split them less or not at all, so that they fit in one request.
@@ -300,7 +303,7 @@ impl Reconciliation {
                 Some(their) if (their.seq, their.hash) == (mine.seq, mine.hash) => {}
                 Some(their) if their.seq == mine.seq => self.forked.push(key),
                 their if self.offers.len() < self.per_direction_max => {
-                    self.offers.push(Less { mine, theirs: their.map_or(0, |their| their.seq) });
+                    self.offers.push(PeerBehind { mine, theirs: their.map_or(0, |their| their.seq) });
                 }
                 _ => {}
             }

@@ -12,7 +12,7 @@ use crate::base::bounded::decode_list;
 use crate::base::codec::CodecError;
 use crate::base::id::{SpaceId, StatementId};
 use crate::charter::Charter;
-use crate::protocol::membership::{BeaconError, ShortKey};
+use crate::protocol::membership::{HeartbeatError, ShortKey};
 use crate::store::retention::{BlobId, Kind};
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
@@ -183,7 +183,7 @@ impl RetentionAnswer {
         receipts: Vec<Envelope>,
         next: (u64, bool),
     ) -> Result<Self, MessageError> {
-        let malformed = |error: BeaconError| CodecError::Malformed {
+        let malformed = |error: HeartbeatError| CodecError::Malformed {
             what: "baseline or receipt",
             why: error.to_string(),
         };

@@ -28,13 +28,13 @@ pub(super) use self::reissue::reissue_readmitted;
 use self::state::StoredProof;
 use crate::base::codec;
 use crate::base::id::{Actor, AuthorKey, DocumentName};
-use crate::base::limits::PROOF_BYTES_WITHOUT_ROOM_MAX;
+use crate::base::limits::PROOF_BYTES_OVER_QUOTA_MAX;
 use crate::document::Fit;
 use crate::history::delta::VerifiedDelta;
 use crate::history::proof::ForkProof;
 use crate::protocol::sync::Request;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::{Counted, Note, Refusal, store_error};
+use crate::replica::interface::output::{LogEvent, Metric, Refusal, store_error};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::notices::Outbox;
@@ -73,8 +73,8 @@ impl Space {
         let bytes = (self.proof_bytes + proof.len() as u64).saturating_sub(replaced_bytes);
         // A proof can be much larger than the change it contradicts, so proofs are limited to the unused quota.
         let bytes_left = quota.map(|limit| limit.saturating_sub(self.quota_bytes()));
-        if bytes > PROOF_BYTES_WITHOUT_ROOM_MAX && bytes_left.is_some_and(|bytes_left| bytes > bytes_left) {
-            step.count(Counted::Refused("proofs_full"), 1);
+        if bytes > PROOF_BYTES_OVER_QUOTA_MAX && bytes_left.is_some_and(|bytes_left| bytes > bytes_left) {
+            step.count(Metric::Refused("proofs_full"), 1);
             return Ok(false);
         }
         replaced.into_iter().for_each(|key| step.transaction.remove(Table::Forks, key));
@@ -83,8 +83,8 @@ impl Space {
         self.forks.set_cut(document.clone(), actor, seq);
         self.forks.newly_forked.insert(document.clone());
         connected.for_each(|peer| self.forks.queue_proof(peer, document, actor));
-        step.count(Counted::Forks, 1);
-        step.note(Note::Fork { space: self.id, document: document.clone(), author, seq });
+        step.count(Metric::Forks, 1);
+        step.note(LogEvent::Fork { space: self.id, document: document.clone(), author, seq });
         self.mark_for_review(step, document);
         Ok(true)
     }

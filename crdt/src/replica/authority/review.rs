@@ -23,9 +23,9 @@ use std::collections::BTreeMap;
 
 use self::evaluate::Exclusions;
 use crate::base::id::{ChangeHash, DocumentName, StatementId};
-use crate::document::RULES;
+use crate::document::VALIDATION_VERSION;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::{Counted, Note, Refusal, store_error};
+use crate::replica::interface::output::{LogEvent, Metric, Refusal, store_error};
 use crate::replica::maintenance::background::run_page;
 use crate::replica::retention::{drop_cancelled_rewrites, drop_replaced_dormant};
 use crate::replica::state::space::Space;
@@ -64,7 +64,7 @@ impl Exclusion {
                 (REVOKED, format!("statement {removal:.12} ended its author's right and did not accept it"))
             }
         };
-        QuarantineRecord { reason, code: Some(code.into()), since: None, rules: Some(RULES) }
+        QuarantineRecord { reason, code: Some(code.into()), since: None, rules: Some(VALIDATION_VERSION) }
     }
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn sweep_page(writer: &mut impl DocumentWriter, step: &mut Step<'_>) 
         Ok(())
     };
     if let Err(error) = scanned.and(review_queued(writer, step)) {
-        step.note(Note::StoreFault { error });
+        step.note(LogEvent::StoreFault { error });
         writer.space_mut().review.retry_later(step.now.monotonic);
     }
 }
@@ -195,7 +195,7 @@ fn exclude(
     for &change in history.excluded() {
         let old = rows.remove(&change);
         let mut row =
-            excluded.get(&change).map_or_else(|| QuarantineRecord::of_what_rests(None), |why| why.row());
+            excluded.get(&change).map_or_else(|| QuarantineRecord::of_descendant(None), |why| why.row());
         row.since = old.as_ref().map_or(Some(step.now.wall), |old| old.since);
         // Keep a row that records a validation failure or the outcome of a re-issue.
         let stays = |old: &QuarantineRecord| {
@@ -206,11 +206,11 @@ fn exclude(
             step.transaction.put(Table::Quarantine, index.quarantined(document, change), &row);
         }
         if old.is_none() {
-            step.count(Counted::Quarantined, 1);
+            step.count(Metric::Quarantined, 1);
             logged += 1;
         }
         if old.is_none() && logged <= LOGGED_MAX {
-            step.note(Note::Quarantined {
+            step.note(LogEvent::Quarantined {
                 space: id,
                 document: document.clone(),
                 change,

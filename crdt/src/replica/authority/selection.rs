@@ -25,7 +25,7 @@ impl Selection {
         // A report takes the name from another space if this one has no heartbeat.
         for other in spaces.values().filter(|_| !texts.is_empty()) {
             keys.extend(other.presence.all_members().filter_map(|(key, sighting)| {
-                let facts = &sighting.beacon.as_ref()?.facts;
+                let facts = &sighting.heartbeat.as_ref()?.facts;
                 texts.iter().any(|text| text == facts.name.as_str()).then_some(key)
             }));
             keys.extend(texts.iter().flat_map(|text| other.charter.keys_named(text)));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::base::id::{AuthorKey, SpaceId};
 use crate::charter::Label;
-use crate::protocol::gossip::Screener;
+use crate::protocol::gossip::MessageValidator;
 use crate::replica::Replica;
 use crate::replica::documents::cache::Memory;
 use crate::replica::documents::loads::job::Load;
@@ -24,12 +24,11 @@ impl<S: Store> Replica<S> {
     ///
     /// History indexes take about half as much memory. Their budget is half of `bytes_max` or
     /// [`crate::base::limits::HISTORIES_BYTES_MAX`], whichever is larger.
-    #[doc(alias = "set_memory_budget")]
-    pub fn bound_documents(&mut self, bytes_max: usize) {
+    pub fn set_memory_budget(&mut self, bytes_max: usize) {
         self.core.documents.set_budget(bytes_max);
     }
 
-    /// Sets the memory budget in bytes for history indexes. Call it after [`Self::bound_documents`], which also sets it.
+    /// Sets the memory budget in bytes for history indexes. Call it after [`Self::set_memory_budget`], which also sets it.
     pub fn bound_histories(&mut self, bytes_max: usize) {
         self.core.documents.set_histories_budget(bytes_max);
     }
@@ -101,8 +100,8 @@ impl<S: Store> Replica<S> {
         for space in self.core.spaces.values() {
             names.insert(space.charter.space().0, space.charter.genesis().name().clone());
             for (key, sighting) in space.presence.members() {
-                if let Some(beacon) = &sighting.beacon {
-                    names.insert(key.0, beacon.facts.name.clone());
+                if let Some(heartbeat) = &sighting.heartbeat {
+                    names.insert(key.0, heartbeat.facts.name.clone());
                 } else if !names.contains_key(&key.0) {
                     names.extend(space.charter.member(key).and_then(|member| Some((key.0, member.name?))));
                 }
@@ -132,9 +131,8 @@ impl<S: Store> Replica<S> {
     }
 
     /// Returns the stateless validator for incoming messages, which can run on any thread.
-    #[doc(alias = "validator")]
-    pub fn screener(&self) -> Screener {
-        self.core.screener.clone()
+    pub fn validator(&self) -> MessageValidator {
+        self.core.validator.clone()
     }
 
     /// Returns a read handle that other threads can use while the replica commits.

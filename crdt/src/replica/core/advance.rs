@@ -7,11 +7,11 @@ use super::{Core, NonceSource};
 use crate::base::identity::Identity;
 use crate::base::planted::is_planted;
 use crate::base::time::{Moment, Now};
-use crate::protocol::gossip::ScreenedRequest;
+use crate::protocol::gossip::ValidatedRequest;
 use crate::replica::Replica;
 use crate::replica::interface::input::Input;
 use crate::replica::interface::options::Options;
-use crate::replica::interface::output::{Note, Output, Refusal, Reply, Verdict};
+use crate::replica::interface::output::{LogEvent, Output, Refusal, Reply, Verdict};
 use crate::replica::state::step::Step;
 use crate::replica::sync::server;
 use crate::store::catalog::Catalog;
@@ -60,8 +60,7 @@ impl<S: Store> Replica<S> {
 
     /// Returns the startup outputs, which the shell must run once after opening: topic subscriptions, peer blocks and
     /// reports of unreadable records.
-    #[doc(alias = "startup_effects")]
-    pub fn standing_outputs(&self) -> Vec<Output> {
+    pub fn startup_outputs(&self) -> Vec<Output> {
         self.core.standing_outputs()
     }
 
@@ -233,7 +232,7 @@ impl<S: Store> Replica<S> {
     /// a write that changed nothing, while the store may show data that is not durable.
     fn needs_empty_commit(&self, outputs: &[Output]) -> bool {
         outputs.iter().any(|output| match output {
-            Output::Note(Note::StoreFault { .. }) => true,
+            Output::LogEvent(LogEvent::StoreFault { .. }) => true,
             Output::Reply { reply: Err(refusal), .. } => matches!(refusal.split().0, Refusal::Store(_)),
             Output::Reply { reply: Ok(Reply::Written(_)), .. } => self.core.commit_uncertain,
             _ => false,
@@ -254,7 +253,9 @@ impl<S: Store> Replica<S> {
         self.core.commit_failed(now.monotonic);
         for output in &mut outputs {
             match output {
-                Output::Ask { peer, id, .. } => self.core.on_request_unsent(now.monotonic, *peer, *id),
+                Output::SendRequest { peer, id, .. } => {
+                    self.core.on_request_unsent(now.monotonic, *peer, *id)
+                }
                 Output::Reply { ticket, reply: Ok(Reply::Written(_)) } => self.core.waits.cancel(*ticket),
                 // Recompute the status without this step's writes.
                 Output::Reply { reply: Ok(Reply::Status(status)), .. } => {
@@ -272,7 +273,7 @@ impl<S: Store> Replica<S> {
         }
         let refused = |ticket| Output::Reply { ticket, reply: Err(Refusal::Store(error.clone())) };
         kept_outputs.extend(waiting.into_iter().map(refused));
-        kept_outputs.push(Output::Note(Note::StoreFault { error: error.clone() }));
+        kept_outputs.push(Output::LogEvent(LogEvent::StoreFault { error: error.clone() }));
         kept_outputs
     }
 
@@ -284,14 +285,14 @@ impl<S: Store> Replica<S> {
 
 /// Returns true for a peer's request, unless it is a notice.
 fn is_sync_request(input: &Input) -> bool {
-    matches!(input, Input::Asked { request, .. } if !request.as_ref().is_ok_and(ScreenedRequest::is_notice))
+    matches!(input, Input::Request { request, .. } if !request.as_ref().is_ok_and(ValidatedRequest::is_notice))
 }
 
 /// Builds the "retry later" response to a peer request that arrives while the store is unreadable.
 fn retry_later_response(asked: &Input) -> Option<Output> {
     match asked {
-        Input::Asked { peer, id, .. } => {
-            Some(Output::Answer { peer: *peer, id: *id, body: server::store_failing_response() })
+        Input::Request { peer, id, .. } => {
+            Some(Output::SendResponse { peer: *peer, id: *id, body: server::store_failing_response() })
         }
         _ => None,
     }
@@ -309,16 +310,16 @@ fn after_failed_commit(output: Output, error: &StoreError) -> Option<Output> {
         }
         Output::Verdict { token, .. } => Some(Output::Verdict { token, verdict: Verdict::Ignore }),
         // A response may contain data from this step. The peer can retry.
-        Output::Answer { peer, id, .. } => {
-            Some(Output::Answer { peer, id, body: server::store_failing_response() })
+        Output::SendResponse { peer, id, .. } => {
+            Some(Output::SendResponse { peer, id, body: server::store_failing_response() })
         }
         // A request may contain such data too.
         Output::Publish { .. }
-        | Output::Ask { .. }
+        | Output::SendRequest { .. }
         | Output::Changed(_)
         | Output::Subscribe(_)
         | Output::Unsubscribe(_)
-        | Output::Note(Note::Joined { .. })
+        | Output::LogEvent(LogEvent::Joined { .. })
         | Output::Count { .. } => None,
         other if other.updates_state() => None,
         other => Some(other),

@@ -8,7 +8,7 @@ use crate::base::address::Address;
 use crate::base::id::{AuthorKey, SpaceId};
 use crate::charter::{IssueError, Ticket, VerifiedStatement};
 use crate::document::OnClash;
-use crate::protocol::gossip::ScreenedFrame;
+use crate::protocol::gossip::ValidatedFrame;
 use crate::replica::authority::readmit::{readmit, readmit_all};
 use crate::replica::interface::input::{Input, RequestTicket};
 use crate::replica::interface::output::{Output, Refusal, Reply, Verdict};
@@ -33,8 +33,8 @@ impl Core {
     /// Handles one input.
     fn handle(&mut self, step: &mut Step<'_>, input: Input) -> Result<(), StoreError> {
         if let Input::Gossip { from: peer, .. }
-        | Input::Asked { peer, .. }
-        | Input::Answered { peer, answer: Ok(_), .. } = &input
+        | Input::Request { peer, .. }
+        | Input::Response { peer, answer: Ok(_), .. } = &input
         {
             self.on_peer_message(step, *peer);
         }
@@ -44,12 +44,12 @@ impl Core {
                     step.reply(ticket, reply);
                 }
             }
-            Input::GivenUp { ticket, .. } => {
+            Input::Cancelled { ticket, .. } => {
                 self.waits.cancel(ticket);
                 self.comparisons.cancel(ticket);
             }
             Input::Gossip { from, token, space, frame } => {
-                if let (ScreenedFrame::Beacon(heartbeat), Some(held)) =
+                if let (ValidatedFrame::Heartbeat(heartbeat), Some(held)) =
                     (&frame, space.and_then(|id| self.spaces.get(&id)))
                 {
                     let except = held.leaves.withheld_from(&held.presence, heartbeat);
@@ -57,7 +57,7 @@ impl Core {
                 }
                 if matches!(
                     frame,
-                    ScreenedFrame::Beacon(_) | ScreenedFrame::Statement(_) | ScreenedFrame::Entry(_)
+                    ValidatedFrame::Heartbeat(_) | ValidatedFrame::Statement(_) | ValidatedFrame::Entry(_)
                 ) {
                     step.outputs.push(Output::Urgent(token));
                 }
@@ -68,8 +68,8 @@ impl Core {
                 outcome?;
             }
             Input::GossipDropped(peer) => self.membership().report_progress(peer),
-            Input::Asked { peer, id, request } => return self.on_request(step, peer, id, request),
-            Input::Answered { peer, id, answer } => return self.on_response(step, peer, id, answer),
+            Input::Request { peer, id, request } => return self.on_request(step, peer, id, request),
+            Input::Response { peer, id, answer } => return self.on_response(step, peer, id, answer),
             Input::PeerUp { peer, address, inbound } => self.peer_up(step, peer, address, inbound),
             Input::Identified { peer, version } => self.identified(step, peer, version),
             Input::Dialled { target, peer } => {
@@ -199,7 +199,7 @@ impl Core {
                 Ok(Some(Reply::Done))
             }
             LocalRequest::Compact => self.compaction.request(step, self.arrival, ticket).map(later),
-            LocalRequest::Mend { damage, kept } => self.repair_store(step, &damage, &kept).map(Some),
+            LocalRequest::Repair { damage, kept } => self.repair_store(step, &damage, &kept).map(Some),
             LocalRequest::Status => Ok(Some(Reply::Status(Box::new(self.status(now))))),
             LocalRequest::Peers => Ok(Some(Reply::Peers(self.reporter().peer_reports(now)))),
             LocalRequest::Members { space } => {

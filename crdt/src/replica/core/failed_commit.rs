@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 use super::stored_meta;
 use crate::base::time::Moment;
-use crate::protocol::gossip::{ScreenedDelta, ScreenedFrame};
+use crate::protocol::gossip::{ValidatedDelta, ValidatedFrame};
 use crate::replica::Replica;
 use crate::replica::interface::input::Input;
-use crate::replica::interface::output::{Note, Output, Refusal, Verdict};
+use crate::replica::interface::output::{LogEvent, Output, Refusal, Verdict};
 use crate::replica::interface::request::LocalRequest;
 use crate::store::{Store, StoreError, WriteBatch};
 
@@ -20,8 +20,8 @@ impl<S: Store> Replica<S> {
     pub(crate) fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
         if self.core.commit_uncertain {
             let mut empty = WriteBatch::default();
-            if batch.makes_room() {
-                empty.make_room();
+            if batch.frees_space() {
+                empty.free_space();
             }
             self.probe_store(&empty)?;
         }
@@ -37,7 +37,7 @@ impl<S: Store> Replica<S> {
         }
         let Err(error) = self.probe_store(&WriteBatch::default()) else { return (inputs, Vec::new()) };
         let (writes, others): (Vec<Input>, Vec<Input>) = inputs.into_iter().partition(carries_changes);
-        let mut refused = vec![Output::Note(Note::StoreFault { error: error.clone() })];
+        let mut refused = vec![Output::LogEvent(LogEvent::StoreFault { error: error.clone() })];
         let mut source_peers = BTreeSet::new();
         for write in writes {
             match write {
@@ -87,11 +87,11 @@ impl<S: Store> Replica<S> {
 
 /// Returns true if the input is a local write or a gossiped delta that screening did not reject.
 fn carries_changes(input: &Input) -> bool {
-    let is_valid = |delta: &ScreenedDelta| !matches!(delta, ScreenedDelta::Refused(_));
+    let is_valid = |delta: &ValidatedDelta| !matches!(delta, ValidatedDelta::Refused(_));
     match input {
         Input::Local { request: LocalRequest::Write(_), .. } => true,
-        Input::Gossip { frame: ScreenedFrame::Delta(delta), .. } => is_valid(delta),
-        Input::Gossip { frame: ScreenedFrame::Deltas(deltas, _), .. } => deltas.iter().all(is_valid),
+        Input::Gossip { frame: ValidatedFrame::Delta(delta), .. } => is_valid(delta),
+        Input::Gossip { frame: ValidatedFrame::Deltas(deltas, _), .. } => deltas.iter().all(is_valid),
         _ => false,
     }
 }

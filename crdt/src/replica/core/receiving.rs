@@ -11,12 +11,12 @@ use crate::base::planted::is_planted;
 use crate::history::ItemKey;
 use crate::history::delta::{Delta, VerifiedAnnouncement, VerifiedDelta};
 use crate::history::incarnation::VerifiedIncarnation;
-use crate::protocol::admission::{DeltaRefused, screen_delta};
-use crate::protocol::budget::Offence;
-use crate::protocol::gossip::{Refused, ScreenedAnnouncement, ScreenedDelta, ScreenedFrame};
-use crate::protocol::membership::VerifiedBeacon;
+use crate::protocol::admission::{DeltaRefused, validate_delta};
+use crate::protocol::gossip::{Refused, ValidatedAnnouncement, ValidatedDelta, ValidatedFrame};
+use crate::protocol::membership::VerifiedHeartbeat;
+use crate::protocol::rate_limit::Offence;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
-use crate::replica::interface::output::{Note, Verdict};
+use crate::replica::interface::output::{LogEvent, Verdict};
 use crate::replica::members::heartbeats::HeartbeatOutcome;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
@@ -31,7 +31,7 @@ impl Core {
         step: &mut Step<'_>,
         from: AuthorKey,
         space: Option<SpaceId>,
-        frame: ScreenedFrame,
+        frame: ValidatedFrame,
     ) -> Result<Verdict, StoreError> {
         // An old delta or statement that this node already has is not forwarded again.
         let replayed = space
@@ -43,16 +43,16 @@ impl Core {
         let is_refused = |id: &SpaceId| self.spaces.get(id).is_some_and(|space| space.presence.refuses(from));
         let verdict = match (space.filter(|id| !is_refused(id)), frame) {
             (None, _) => Verdict::Ignore,
-            (Some(_), ScreenedFrame::Delta(_) | ScreenedFrame::Announcement(_)) if withholds => {
+            (Some(_), ValidatedFrame::Delta(_) | ValidatedFrame::Announcement(_)) if withholds => {
                 Verdict::Ignore
             }
-            (Some(space), ScreenedFrame::Refused(Refused::Sealed(_)))
+            (Some(space), ValidatedFrame::Refused(Refused::Sealed(_)))
                 if self.on_key_mismatch(space, from) =>
             {
                 Verdict::Ignore
             }
-            (Some(_), ScreenedFrame::Refused(refused)) => self.peers.refuse_frame(step, from, &refused),
-            (Some(space), ScreenedFrame::Delta(delta)) => {
+            (Some(_), ValidatedFrame::Refused(refused)) => self.peers.refuse_frame(step, from, &refused),
+            (Some(space), ValidatedFrame::Delta(delta)) => {
                 let is_unstored = self
                     .spaces
                     .get(&space)
@@ -72,12 +72,12 @@ impl Core {
                         Verdict::Ignore
                     }
                     Err(error) => {
-                        step.note(Note::StoreFault { error });
+                        step.note(LogEvent::StoreFault { error });
                         Verdict::Ignore
                     }
                 }
             }
-            (Some(space), ScreenedFrame::Deltas(deltas, request)) => {
+            (Some(space), ValidatedFrame::Deltas(deltas, request)) => {
                 let count = deltas.len();
                 let verdict = self.gossiped_deltas(step, from, space, deltas);
                 if let Some(request) = request {
@@ -85,26 +85,26 @@ impl Core {
                 }
                 verdict
             }
-            (Some(space), ScreenedFrame::Confirmed(answer)) => {
+            (Some(space), ValidatedFrame::Confirmed(answer)) => {
                 self.receive_pushed_answer(step.now.monotonic, from, space, answer);
                 Verdict::Ignore
             }
-            (Some(space), ScreenedFrame::Announcement(announced)) => {
+            (Some(space), ValidatedFrame::Announcement(announced)) => {
                 self.receive_announcement(step, space, from, announced)?
             }
-            (Some(space), ScreenedFrame::Entry(version)) => match self.spaces.get(&space) {
+            (Some(space), ValidatedFrame::Entry(version)) => match self.spaces.get(&space) {
                 Some(space) if !space.all_spaces.refused().contains(&from) => {
                     self.entries.on_gossip(step.now, space, version)
                 }
                 _ => Verdict::Ignore,
             },
-            (Some(space), ScreenedFrame::Statement(statement)) => {
+            (Some(space), ValidatedFrame::Statement(statement)) => {
                 self.receive_statement(step, space, from, statement)
             }
-            (Some(space), ScreenedFrame::Beacon(beacon)) => {
-                self.on_gossiped_heartbeat(step, space, from, beacon)
+            (Some(space), ValidatedFrame::Heartbeat(heartbeat)) => {
+                self.on_gossiped_heartbeat(step, space, from, heartbeat)
             }
-            (space, ScreenedFrame::ConfirmRequest(request)) => {
+            (space, ValidatedFrame::ConfirmRequest(request)) => {
                 self.receive_confirm_request(step.now.monotonic, from, space, request)
             }
         };
@@ -117,11 +117,11 @@ impl Core {
         step: &mut Step<'_>,
         from: AuthorKey,
         space: SpaceId,
-        deltas: Vec<ScreenedDelta>,
+        deltas: Vec<ValidatedDelta>,
     ) -> Verdict {
         let mut worst = if deltas.is_empty() { Verdict::Ignore } else { Verdict::Accept };
         for delta in deltas {
-            match self.gossip(step, from, Some(space), ScreenedFrame::Delta(delta)) {
+            match self.gossip(step, from, Some(space), ValidatedFrame::Delta(delta)) {
                 Ok(Verdict::Accept) => {}
                 Ok(Verdict::Reject) => return Verdict::Reject,
                 Ok(Verdict::Ignore) | Err(_) => worst = Verdict::Ignore,
@@ -135,9 +135,9 @@ impl Core {
         step: &mut Step<'_>,
         space: SpaceId,
         from: AuthorKey,
-        beacon: VerifiedBeacon,
+        heartbeat: VerifiedHeartbeat,
     ) -> Verdict {
-        match self.membership().receive_heartbeat(step, space, from, beacon) {
+        match self.membership().receive_heartbeat(step, space, from, heartbeat) {
             HeartbeatOutcome::Ignored => Verdict::Ignore,
             HeartbeatOutcome::FromNonMember => {
                 self.sessions().sync_soon(step.now.monotonic, from);
@@ -160,11 +160,11 @@ impl Core {
         step: &mut Step<'_>,
         space: SpaceId,
         from: AuthorKey,
-        announced: ScreenedAnnouncement,
+        announced: ValidatedAnnouncement,
     ) -> Result<Verdict, StoreError> {
         let (verified, attached) = match announced {
-            ScreenedAnnouncement::Verified(verified, attached) => (verified, attached),
-            ScreenedAnnouncement::Unverified(announced) => {
+            ValidatedAnnouncement::Verified(verified, attached) => (verified, attached),
+            ValidatedAnnouncement::Unverified(announced) => {
                 let Some(known) = self.stored_incarnation(step, space, announced.actor)? else {
                     self.sessions().sync_soon(step.now.monotonic, from);
                     return Ok(Verdict::Ignore);
@@ -198,24 +198,24 @@ impl Core {
             Err(_) => Verdict::Ignore,
         };
         if let Some(attached) = attached {
-            self.screener.learn_incarnation(attached);
+            self.validator.learn_incarnation(attached);
         }
         self.sessions().sync_soon(step.now.monotonic, from);
         Ok(verdict)
     }
 
-    /// Admits as many changes of a screened delta as possible.
+    /// Admits as many changes of a validated delta as possible.
     pub(crate) fn receive_delta(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
         from: AuthorKey,
         arrival: Arrival,
-        delta: ScreenedDelta,
+        delta: ValidatedDelta,
     ) -> Result<DeltaOutcome, StoreError> {
-        let screened = match delta {
-            ScreenedDelta::Verified(delta, attached) => Ok((delta, attached)),
-            ScreenedDelta::Unverified(delta) => {
+        let validated = match delta {
+            ValidatedDelta::Verified(delta, attached) => Ok((delta, attached)),
+            ValidatedDelta::Unverified(delta) => {
                 let first = (ItemKey::of(&delta.document, delta.actor), delta.first_seq);
                 match self.verify_late(step, delta)? {
                     // The space is full, so fetching the incarnation would be useless.
@@ -227,13 +227,13 @@ impl Core {
                     Some(verified) => verified.map(|delta| (delta, None)).map_err(Refused::from),
                 }
             }
-            ScreenedDelta::Refused(refused) => Err(refused),
+            ValidatedDelta::Refused(refused) => Err(refused),
         };
-        let screened = screened.and_then(|(delta, attached)| match delta.delta().space == space {
+        let validated = validated.and_then(|(delta, attached)| match delta.delta().space == space {
             true => Ok((delta, attached)),
             false => Err(Refused::ForeignSpace),
         });
-        match screened {
+        match validated {
             Ok((delta, attached)) => self.admit(step, from, arrival, delta, attached),
             Err(refused) => {
                 self.peers.refuse_frame(step, from, &refused);
@@ -242,17 +242,17 @@ impl Core {
         }
     }
 
-    /// Verifies a delta whose incarnation the screener did not have. Returns `None` if the store lacks it too.
+    /// Verifies a delta whose incarnation the validator did not have. Returns `None` if the store lacks it too.
     fn verify_late(
         &self,
         step: &Step<'_>,
         delta: Delta,
     ) -> Result<Option<Result<VerifiedDelta, DeltaRefused>>, StoreError> {
         let incarnation = self.stored_incarnation(step, delta.space, delta.actor)?;
-        Ok(incarnation.map(|incarnation| screen_delta(delta, &incarnation)))
+        Ok(incarnation.map(|incarnation| validate_delta(delta, &incarnation)))
     }
 
-    /// Reads an incarnation from the store and adds it to the screener's cache.
+    /// Reads an incarnation from the store and adds it to the validator's cache.
     pub(crate) fn stored_incarnation(
         &self,
         step: &Step<'_>,
@@ -262,7 +262,7 @@ impl Core {
         let Some(space) = self.spaces.get(&space) else { return Ok(None) };
         let incarnation = space.incarnation(&step.transaction, actor)?;
         if let Some(incarnation) = &incarnation {
-            self.screener.learn_incarnation(incarnation.clone());
+            self.validator.learn_incarnation(incarnation.clone());
         }
         Ok(incarnation)
     }

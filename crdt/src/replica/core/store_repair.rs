@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::Core;
-use crate::admin::verify::{Aside, AsideDigest, Authors, Checked, Damage, DocumentCheck, Finding, Mended};
+use crate::admin::verify::{Aside, AsideDigest, Authors, Checked, Damage, DocumentCheck, Finding, Repaired};
 use crate::base::id::{Actor, AuthorKey, DocumentName, SpaceId, StatementId};
 use crate::history::incarnation::VerifiedIncarnation;
 use crate::history::{ItemKey, frontier};
@@ -33,16 +33,16 @@ impl Core {
                 for (table, key) in rows {
                     self.repair_row(step, *table, key, saved_rows)?;
                 }
-                Mended::default()
+                Repaired::default()
             }
             Damage::Document(space, document) => self.repair_document(step, *space, document, saved_rows)?,
         };
-        Ok(Reply::Mended(Box::new(outcome)))
+        Ok(Reply::Repaired(Box::new(outcome)))
     }
 
     /// Rewrites a space's row and statements, and the meta record, where they differ from memory.
-    fn repair_charter(&self, step: &mut Step<'_>, id: SpaceId) -> Result<Mended, StoreError> {
-        let mut outcome = Mended::default();
+    fn repair_charter(&self, step: &mut Step<'_>, id: SpaceId) -> Result<Repaired, StoreError> {
+        let mut outcome = Repaired::default();
         let Some(space) = self.spaces.get(&id) else { return Ok(outcome) };
         let mut find = |code, what| outcome.findings.push(finding(code, id, what));
         let counters = step.transaction.value(Table::Meta, META_KEY)?;
@@ -121,7 +121,7 @@ impl Core {
     ) -> Option<VerifiedIncarnation> {
         let space = self.spaces.get_mut(&id)?;
         let own = space.own.as_ref().map(|own| own.incarnation.clone());
-        let known = own.filter(|own| own.actor() == actor).or_else(|| self.screener.incarnation(actor));
+        let known = own.filter(|own| own.actor() == actor).or_else(|| self.validator.incarnation(actor));
         let Some(known) = known.filter(|known| known.space() == id) else {
             // Forget the writer, so that its incarnation is stored again when a peer next sends it.
             space.forget_writer(actor);
@@ -165,8 +165,10 @@ impl Core {
         id: SpaceId,
         document: &DocumentName,
         saved_rows: &BTreeSet<AsideDigest>,
-    ) -> Result<Mended, Refusal> {
-        let Some(index) = self.spaces.get(&id).map(|space| space.index) else { return Ok(Mended::default()) };
+    ) -> Result<Repaired, Refusal> {
+        let Some(index) = self.spaces.get(&id).map(|space| space.index) else {
+            return Ok(Repaired::default());
+        };
         // Flush this step's changes to the document, so that they are verified too.
         self.sign_pending(step, id, document)?;
         if let Some(touch) = step.touched.remove(&(id, document.clone())) {
@@ -178,12 +180,12 @@ impl Core {
         let is_missing = |row: &&Aside| !saved_rows.contains(&row.digest());
         let keep: Vec<Aside> = checked.wrong.mend.aside.iter().filter(is_missing).cloned().collect();
         if !keep.is_empty() || checked.wrong.mend.batch.is_empty() {
-            return Ok(Mended { findings, losses: Vec::new(), keep });
+            return Ok(Repaired { findings, losses: Vec::new(), keep });
         }
         findings.extend_from_slice(&checked.wrong.findings);
         let losses = checked.wrong.losses.clone();
         self.apply_repairs(step, id, document, checked)?;
-        Ok(Mended { findings, losses, keep })
+        Ok(Repaired { findings, losses, keep })
     }
 
     /// Writes a document's repairs and updates the in-memory state to match.

@@ -7,7 +7,7 @@
 use super::{Core, SyncParts};
 use crate::base::time::Moment;
 use crate::replica::authority::{forks, review};
-use crate::replica::interface::output::Note;
+use crate::replica::interface::output::LogEvent;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::{freshness, retention};
@@ -69,7 +69,7 @@ impl Core {
             let Ok(mut writer) = self.document_writer(correction.space) else { continue };
             if let Err(error) = correction.report(&mut writer, step) {
                 self.documents.values().corrections.skip();
-                step.note(Note::StoreFault { error });
+                step.note(LogEvent::StoreFault { error });
             }
         }
         self.peers.persist(step, &mut self.spaces);

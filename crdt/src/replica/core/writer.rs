@@ -8,7 +8,7 @@ use crate::history::{DocumentHistory, Source};
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::{DocumentWriter, NodeContext};
 use crate::replica::interface::input::{Condition, Write};
-use crate::replica::interface::output::{Counted, Refusal, Written};
+use crate::replica::interface::output::{Metric, Refusal, Written};
 use crate::replica::retention::prepare_write;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::{Step, Touch};
@@ -73,7 +73,7 @@ impl DocumentWriter for SpaceWriter<'_> {
     }
 
     fn incarnation(&self, step: &Step<'_>, actor: Actor) -> Result<Option<VerifiedIncarnation>, StoreError> {
-        match self.core.screener.incarnation(actor) {
+        match self.core.validator.incarnation(actor) {
             Some(known) => Ok(Some(known)),
             None => self.core.stored_incarnation(step, self.id, actor),
         }
@@ -206,7 +206,7 @@ impl DocumentWriter for SpaceWriter<'_> {
         if is_damaged {
             self.view_changed(step, name)?;
         }
-        step.count(Counted::Written, u64::from(changed));
+        step.count(Metric::Written, u64::from(changed));
         let position = self.core.position(step.commit - u64::from(!changed));
         Ok(Written { heads: self.history(name)?.view_heads(), position, changed, created })
     }

@@ -14,7 +14,7 @@ use crate::base::limits::{REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
 use crate::base::planted::is_planted;
 use crate::base::time::{Moment, WallTime};
 use crate::document::Annotation;
-use crate::replica::interface::output::{Note, Refusal, WriteOutcome};
+use crate::replica::interface::output::{LogEvent, Refusal, WriteOutcome};
 use crate::replica::interface::part::Part;
 use crate::replica::state::step::Step;
 use crate::store::tables::{RequestRecord, SpaceIndex, record};
@@ -149,7 +149,7 @@ impl RequestIds {
                 // A corrupt row is useless, and every scan would report it again.
                 Err(error) => {
                     step.transaction.remove(Table::Requests, key);
-                    step.note(Note::StoreFault { error });
+                    step.note(LogEvent::StoreFault { error });
                 }
             }
         }

@@ -63,9 +63,9 @@ pub(crate) fn greeting(
     tag: [u8; 16],
 ) -> Option<Greeting> {
     let fetching = &space.freshness.fetching;
-    let patience = if fetching.synced.is_empty() { ALONE_TIME } else { CONNECT_TIME };
+    let timeouts = if fetching.synced.is_empty() { ALONE_TIME } else { CONNECT_TIME };
     let may_connect = || {
-        now.since(fetching.owed_at) < patience
+        now.since(fetching.owed_at) < timeouts
             && space.presence.members().any(|(key, seen)| !peers.contains_key(&key) && !seen.has_left_space())
     };
     let is_fetching =

@@ -21,7 +21,7 @@ pub(super) fn is_complete(space: &Space, peers: &Connected, now: Moment, searche
             && space
                 .presence
                 .members()
-                .all(|(key, member)| member.beacon.is_none() && !peers.contains_key(&key));
+                .all(|(key, member)| member.heartbeat.is_none() && !peers.contains_key(&key));
     }
     // A heartbeat can be older than its member's last write, so it proves nothing before a sync.
     if !space.freshness.has_answer && !space.freshness.is_current() {

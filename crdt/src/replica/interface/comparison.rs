@@ -6,18 +6,16 @@ use crate::base::id::{Actor, AuthorKey, DocumentName, Position};
 
 /// The outcome of a comparison with another node.
 #[derive(Clone, Debug)]
-#[doc(alias = "ComparisonOutcome")]
-pub enum Compared {
+pub enum ComparisonOutcome {
     /// The comparison failed.
-    Unasked(Unasked),
+    Unasked(ComparisonError),
     /// The comparison finished with this result.
     With(Box<Comparison>),
 }
 
 /// The reason a comparison with another node failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(alias = "ComparisonError")]
-pub enum Unasked {
+pub enum ComparisonError {
     /// The node is not connected.
     NotConnected,
     /// The connection was lost during the comparison.
@@ -30,8 +28,7 @@ pub enum Unasked {
 
 /// A node's state in a space at one point in time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[doc(alias = "NodeState")]
-pub struct Held {
+pub struct ComparedState {
     /// The node's last commit.
     pub position: Position,
     /// Fingerprint of all its items in the space. Equal items give equal fingerprints.
@@ -42,13 +39,13 @@ pub struct Held {
 #[derive(Clone, Debug)]
 pub struct Comparison {
     /// This node's state when the comparison began.
-    pub ours: Held,
+    pub ours: ComparedState,
     /// This node's state when the comparison ended.
-    pub ours_after: Held,
+    pub ours_after: ComparedState,
     /// The other node's state at the first request.
-    pub theirs: Held,
+    pub theirs: ComparedState,
     /// The other node's state at the last request.
-    pub theirs_after: Held,
+    pub theirs_after: ComparedState,
     /// True if both nodes have the same charter statements.
     pub charters_equal: bool,
     /// The differing items, sorted by document and actor. At most [`crate::base::limits::COMPARED_ITEMS_MAX`].

@@ -7,10 +7,10 @@ use super::request::LocalRequest;
 use crate::base::address::Address;
 use crate::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::charter::Label;
-use crate::document::{Edit, Poison};
-use crate::protocol::budget::Offence;
+use crate::document::{Edit, RejectedChange};
 use crate::protocol::connect::{AddressSource, DialTarget};
-use crate::protocol::gossip::{ScreenedAnswer, ScreenedFrame, ScreenedRequest, Screener};
+use crate::protocol::gossip::{MessageValidator, ValidatedFrame, ValidatedRequest, ValidatedResponse};
+use crate::protocol::rate_limit::Offence;
 use crate::protocol::sync::MessageError;
 use crate::view::SnapshotOffer;
 
@@ -33,14 +33,13 @@ pub enum Input {
         request: LocalRequest,
     },
     /// The client cancelled a local request. This ends a pending wait or comparison.
-    #[doc(alias = "cancelled")]
-    GivenUp {
+    Cancelled {
         /// The cancelled request's ticket.
         ticket: RequestTicket,
         /// The request's space, so that the cancellation is queued behind the request.
         space: Option<SpaceId>,
     },
-    /// A screened gossip message.
+    /// A validated gossip message.
     Gossip {
         /// The neighbour that forwarded it.
         from: AuthorKey,
@@ -48,30 +47,28 @@ pub enum Input {
         token: MessageToken,
         /// The space of its topic, if this node holds it.
         space: Option<SpaceId>,
-        /// The screened frame.
-        frame: ScreenedFrame,
+        /// The validated frame.
+        frame: ValidatedFrame,
     },
     /// The shell has dropped gossip that was queued for this neighbour, which is told to sync.
     GossipDropped(AuthorKey),
     /// A request from a peer.
-    #[doc(alias = "request")]
-    Asked {
+    Request {
         /// The sender.
         peer: AuthorKey,
         /// Identifies the request in its response.
         id: u64,
-        /// The screened request, or the decoding error.
-        request: Result<ScreenedRequest, MessageError>,
+        /// The validated request, or the decoding error.
+        request: Result<ValidatedRequest, MessageError>,
     },
     /// A peer's response, or the failure of a request to it.
-    #[doc(alias = "response")]
-    Answered {
+    Response {
         /// The peer.
         peer: AuthorKey,
         /// The request's ID.
         id: u64,
-        /// The screened response, or the reason for the failure.
-        answer: Result<ScreenedAnswer, String>,
+        /// The validated response, or the reason for the failure.
+        answer: Result<ValidatedResponse, String>,
     },
     /// The first connection to a peer was established.
     PeerUp {
@@ -121,7 +118,6 @@ pub enum Input {
         addresses: Vec<Address>,
     },
     /// The shell detected a protocol violation.
-    #[doc(alias = "protocol_violation")]
     Offence {
         /// The peer.
         peer: AuthorKey,
@@ -144,7 +140,7 @@ pub enum Input {
         /// The document.
         document: DocumentName,
         /// The invalid changes, with reasons. Also empty if the document could not be read.
-        poison: Vec<Poison>,
+        poison: Vec<RejectedChange>,
     },
     /// The result of a background load, from [`crate::replica::Load::run`].
     Loaded(LoadResult),
@@ -153,11 +149,11 @@ pub enum Input {
 }
 
 impl Input {
-    /// The input for a result of [`Screener::screen_gossip`].
+    /// The input for a result of [`MessageValidator::validate_gossip`].
     pub fn gossip(
         from: AuthorKey,
         token: MessageToken,
-        (space, frame): (Option<SpaceId>, ScreenedFrame),
+        (space, frame): (Option<SpaceId>, ValidatedFrame),
     ) -> Self {
         Self::Gossip { from, token, space, frame }
     }
@@ -168,24 +164,22 @@ impl Input {
     }
 
     /// Screens a peer's request.
-    #[doc(alias = "request")]
-    pub fn asked(screener: &Screener, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
-        Self::Asked { peer, id, request: screener.screen_request(body) }
+    pub fn request(validator: &MessageValidator, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
+        Self::Request { peer, id, request: validator.validate_request(body) }
     }
 
     /// Screens a peer's response.
-    #[doc(alias = "response")]
-    pub fn answered(screener: &Screener, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
-        Self::Answered { peer, id, answer: Ok(screener.screen_answer(body)) }
+    pub fn response(validator: &MessageValidator, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
+        Self::Response { peer, id, answer: Ok(validator.validate_response(body)) }
     }
 
     /// Returns the input's space, if it names one. Queues use it for fairness between spaces.
     pub fn space(&self) -> Option<SpaceId> {
         match self {
             Self::Local { request, .. } => request.space(),
-            Self::Gossip { space, .. } | Self::GivenUp { space, .. } => *space,
+            Self::Gossip { space, .. } | Self::Cancelled { space, .. } => *space,
             Self::Built { space, .. } => Some(*space),
-            Self::Asked { request: Ok(request), .. } => request.space(),
+            Self::Request { request: Ok(request), .. } => request.space(),
             _ => None,
         }
     }

@@ -5,24 +5,24 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use super::check::Shortfall;
-use super::comparison::Compared;
+use super::comparison::ComparisonOutcome;
 use super::freshness::FreshnessReport;
 use super::input::{MessageToken, RequestTicket};
 use super::recovery::Recovery;
 use super::retention::{Prune, RetentionStatus};
 use super::selection::Selected;
 use super::status::{MemberReport, PeerReport, Status};
-use crate::admin::verify::Mended;
+use crate::admin::verify::Repaired;
 use crate::base::address::Address;
 use crate::base::feature::Release;
 use crate::base::id::{AuthorKey, ChangeHash, DocumentName, Position, SpaceId, Topic};
 use crate::charter::{IssueError, JoinRefused, Label, Ticket, VoidReason};
 use crate::document::EditError;
-use crate::protocol::budget::Offence;
 use crate::protocol::connect::DialTarget;
 use crate::protocol::entry::{Entry, Saved};
 use crate::protocol::gossip::router::Routing;
 use crate::protocol::membership::StateChange;
+use crate::protocol::rate_limit::Offence;
 use crate::store::StoreError;
 
 /// A command or notification for the shell.
@@ -90,8 +90,7 @@ pub enum Output {
         verdict: Verdict,
     },
     /// Send a request to a peer. The response arrives as an input.
-    #[doc(alias = "send_request")]
-    Ask {
+    SendRequest {
         /// The recipient.
         peer: AuthorKey,
         /// The request's ID.
@@ -100,8 +99,7 @@ pub enum Output {
         body: Vec<u8>,
     },
     /// Send a response to a peer.
-    #[doc(alias = "send_response")]
-    Answer {
+    SendResponse {
         /// The recipient.
         peer: AuthorKey,
         /// The ID of the peer's request.
@@ -172,7 +170,6 @@ pub enum Output {
         count: u32,
     },
     /// A peer violated the protocol.
-    #[doc(alias = "protocol_violation")]
     Offence {
         /// The peer.
         peer: AuthorKey,
@@ -184,12 +181,12 @@ pub enum Output {
     /// Increment a metric.
     Count {
         /// The counter.
-        what: Counted,
+        what: Metric,
         /// The increment.
         by: u64,
     },
     /// Log an event for the operator.
-    Note(Note),
+    LogEvent(LogEvent),
 }
 
 impl Output {
@@ -244,9 +241,8 @@ pub struct DocumentChange {
 }
 
 /// The replica's counter metrics.
-#[doc(alias = "metric")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Counted {
+pub enum Metric {
     /// Local writes that changed a document.
     Written,
     /// Remote changes admitted.
@@ -262,8 +258,7 @@ pub enum Counted {
     /// Changes put into quarantine.
     Quarantined,
     /// Sync sessions started.
-    #[doc(alias = "sync_sessions")]
-    Exchanges,
+    SyncSessions,
     /// Bytes of deltas served to peers.
     ServedBytes,
     /// Bytes of deltas fetched from peers.
@@ -271,9 +266,8 @@ pub enum Counted {
 }
 
 /// An event for the operator's log.
-#[doc(alias = "log_event")]
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Note {
+pub enum LogEvent {
     /// A member witnessed this node's join, so it is now a member.
     Joined {
         /// The space.
@@ -311,8 +305,7 @@ pub enum Note {
         reason: String,
     },
     /// A peer refused a sync session.
-    #[doc(alias = "sync_refused")]
-    ExchangeRefused {
+    SyncRefused {
         /// The peer.
         peer: AuthorKey,
         /// The reason that the peer gave.
@@ -371,14 +364,13 @@ pub enum Reply {
     /// This node left a space. The listed members confirmed that they hold all its changes.
     Left(Vec<AuthorKey>),
     /// The result of a comparison with another node.
-    Compared(Compared),
+    Compared(ComparisonOutcome),
     /// The result of a check of this node's copy. The error says why it is not current enough.
     Checked(Result<(), Shortfall>),
     /// The result of a compaction pass.
     Compacted(Compacted),
     /// The result of a store repair.
-    #[doc(alias = "repaired")]
-    Mended(Box<Mended>),
+    Repaired(Box<Repaired>),
     /// This node's status.
     Status(Box<Status>),
     /// Members of a space.

@@ -27,7 +27,7 @@ impl Part {
     /// Packs the value, unless JSON cannot express it exactly.
     #[must_use]
     pub fn packed(mut write: Write) -> Self {
-        let value = value_of(&mut write.edit).filter(|value| value.weight() >= PACKED_WEIGHT_MIN);
+        let value = value_of(&mut write.edit).filter(|value| value.estimated_size() >= PACKED_WEIGHT_MIN);
         let packed = value.and_then(|value| {
             let text = value.to_text();
             Json::parse(&text).ok().filter(|parsed| parsed == value)?;
@@ -42,7 +42,7 @@ impl Part {
     pub fn weight(&self) -> usize {
         size_of::<Self>()
             + self.outline.document.as_str().len()
-            + self.outline.edit.weight()
+            + self.outline.edit.estimated_size()
             + self.packed.as_deref().map_or(0, str::len)
     }
 

@@ -18,7 +18,7 @@ use crate::base::identity::Identity;
 use crate::base::seal::EpochKey;
 use crate::charter::{Draft, Label, Prefix, Role, Ticket, VerifiedStatement};
 use crate::document::check::{Check, Validator};
-use crate::document::{Annotation, Edit, Inverse, Json, Poison, Undo};
+use crate::document::{Annotation, Edit, Inverse, Json, RejectedChange, Undo};
 use crate::protocol::entry::{Put, Saved};
 use crate::protocol::sync::versions::DocumentSet;
 
@@ -122,7 +122,7 @@ pub enum LocalRequest {
         /// The document.
         document: DocumentName,
         /// The invalid changes, with reasons.
-        poison: Vec<Poison>,
+        poison: Vec<RejectedChange>,
     },
     /// Like [`Self::ReadmitAll`] for one change and its dependencies. It fails if the change is not hidden.
     Readmit {
@@ -232,8 +232,7 @@ pub enum LocalRequest {
     /// Merge adjacent deltas in all documents and report statistics.
     Compact,
     /// Repair one part of the store, if it is still corrupt.
-    #[doc(alias = "repair")]
-    Mend {
+    Repair {
         /// The part to repair.
         damage: Damage,
         /// Digests of the corrupt rows that have been saved elsewhere. No other row is removed.
@@ -318,7 +317,7 @@ impl LocalRequest {
             | Self::Block { .. }
             | Self::Unblock { .. }
             | Self::Compact
-            | Self::Mend { .. }
+            | Self::Repair { .. }
             | Self::Status
             | Self::Peers => None,
         }

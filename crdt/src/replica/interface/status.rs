@@ -8,8 +8,10 @@ use crate::base::feature::Release;
 use crate::base::id::{AuthorKey, DocumentName, Position, SpaceId};
 use crate::base::time::WallTime;
 use crate::charter::Member;
-use crate::protocol::budget::Standing;
-use crate::protocol::membership::{BEACON_PERIOD_MIN, BEACON_SPACING_MIN, Reason, State, own_beacon_period};
+use crate::protocol::membership::{
+    HEARTBEAT_INTERVAL_MIN, HEARTBEAT_SPACING_MIN, Reason, State, interval_for,
+};
+use crate::protocol::rate_limit::PenaltyScore;
 use crate::view::Built;
 
 /// The reason that a member sends a revoked key which tries to join. The protocol has no code for it.
@@ -101,7 +103,7 @@ pub struct MemberReport {
     /// The reason for that state.
     pub reason: Option<Reason>,
     /// The member's last heartbeat or confirmation.
-    pub last_word: Option<LastWord>,
+    pub last_word: Option<LastHeartbeat>,
     /// True if the member is connected.
     pub connected: bool,
     /// Round-trip time of the last ping.
@@ -124,21 +126,21 @@ impl MemberReport {
         let age_max = if heartbeat.changes == heartbeat.own_changes {
             // The count may include changes that the member has sent since, so only a later heartbeat shows a difference.
             // A member that has just arrived may also have reported before it had the membership statements.
-            unchanged_for.min(self.since.unwrap_or(Duration::MAX)).saturating_sub(BEACON_SPACING_MIN)
+            unchanged_for.min(self.since.unwrap_or(Duration::MAX)).saturating_sub(HEARTBEAT_SPACING_MIN)
         } else {
             // Under constant writes, no heartbeat is ever newer than the last change.
-            unchanged_for.max(BEACON_SPACING_MIN)
+            unchanged_for.max(HEARTBEAT_SPACING_MIN)
         };
-        let is_recent = !age_max.is_zero() && heartbeat.age <= age_max.min(with_jitter(BEACON_PERIOD_MIN));
-        let is_settled = heartbeat.age.min(unchanged_for) > with_jitter(own_beacon_period(members));
+        let is_recent =
+            !age_max.is_zero() && heartbeat.age <= age_max.min(with_jitter(HEARTBEAT_INTERVAL_MIN));
+        let is_settled = heartbeat.age.min(unchanged_for) > with_jitter(interval_for(members));
         matches!(self.state, Some(State::Alive | State::Suspect)) && !is_recent && !is_settled
     }
 }
 
 /// The contents of a member's last heartbeat or confirmation.
-#[doc(alias = "heartbeat")]
 #[derive(Clone, Debug)]
-pub struct LastWord {
+pub struct LastHeartbeat {
     /// Time since it arrived.
     pub age: Duration,
     /// The name that the member announced.
@@ -171,7 +173,7 @@ pub struct PeerReport {
     /// The remaining duration if the peer is blocked. `Some(None)` is a permanent block.
     pub blocked: Option<Option<Duration>>,
     /// The peer's recorded protocol violations, if any.
-    pub standing: Option<Standing>,
+    pub standing: Option<PenaltyScore>,
 }
 
 /// The status of one connection.

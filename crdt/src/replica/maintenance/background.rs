@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::base::backoff::Backoff;
 use crate::base::id::DocumentName;
 use crate::base::time::Moment;
-use crate::replica::interface::output::Note;
+use crate::replica::interface::output::LogEvent;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
 
@@ -55,7 +55,7 @@ pub(crate) fn run_page(
             Err(StoreError::Corrupt(why)) => {
                 let error =
                     StoreError::Corrupt(format!("cannot {verb} {:?}, and will retry: {why}", name.as_str()));
-                step.note(Note::StoreFault { error });
+                step.note(LogEvent::StoreFault { error });
                 has_skipped = true;
             }
             outcome => outcome?,

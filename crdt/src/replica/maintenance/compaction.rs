@@ -17,7 +17,7 @@ use std::time::Duration;
 use self::pass::{CompactedRecord, Pass};
 use crate::base::limits::WAITERS_MAX;
 use crate::base::time::Moment;
-use crate::protocol::gossip::Screener;
+use crate::protocol::gossip::MessageValidator;
 use crate::replica::documents::values::ValueWriter;
 use crate::replica::interface::input::RequestTicket;
 use crate::replica::interface::output::{Compacted, Refusal, Reply};
@@ -40,7 +40,7 @@ const PASS_EVERY: Duration = Duration::from_secs(600);
 const PASS_WAIT_MAX: Duration = Duration::from_secs(600);
 /// The compaction schedule and the running pass.
 pub(crate) struct Compaction {
-    screener: Screener,
+    validator: MessageValidator,
     last_pass: CompactedRecord,
     pass: Option<Pass>,
     /// The replies of a pass whose last slice is not committed yet.
@@ -52,10 +52,10 @@ pub(crate) struct Compaction {
 }
 
 impl Compaction {
-    pub(crate) fn new(now: Moment, screener: Screener) -> Self {
+    pub(crate) fn new(now: Moment, validator: MessageValidator) -> Self {
         let due = now + PASS_EVERY;
         Self {
-            screener,
+            validator,
             last_pass: CompactedRecord::default(),
             pass: None,
             finished: Vec::new(),
@@ -98,7 +98,7 @@ impl Compaction {
     ) -> Result<(), Refusal> {
         if !self.is_requested() {
             let start_point = CompactedRecord { commit: step.commit - 1, arrival };
-            self.pass = Some(Pass::new(0, start_point, &self.screener));
+            self.pass = Some(Pass::new(0, start_point, &self.validator));
         }
         let waiting = self.pass.as_mut().map(|pass| &mut pass.waiting);
         let Some(waiting) = waiting.filter(|waiting| waiting.len() < WAITERS_MAX) else {
@@ -144,9 +144,9 @@ impl Compaction {
         }
         let start_point = CompactedRecord { commit: step.commit - 1, arrival };
         let since = self.last_pass.commit;
-        let mut pass = self.pass.take().unwrap_or_else(|| Pass::new(since, start_point, &self.screener));
+        let mut pass = self.pass.take().unwrap_or_else(|| Pass::new(since, start_point, &self.validator));
         if !pass.waiting.is_empty() {
-            step.transaction.make_room();
+            step.transaction.free_space();
         }
         let outcome = pass.slice(step, spaces);
         self.due = now + IDLE_PAUSE;

@@ -91,7 +91,6 @@ impl Purge {
 ///
 /// # Errors
 /// [`StoreError`] of the store. The removal can be resumed.
-#[doc(alias = "purge")]
 pub fn finish_leaving(store: &mut impl Store) -> Result<(), StoreError> {
     for (index, mut cursor) in still_leaving(store)? {
         let mut is_done = false;
@@ -111,7 +110,7 @@ fn remove_some(
     index: SpaceIndex,
     cursor: &mut Cursor,
 ) -> Result<bool, StoreError> {
-    transaction.make_room();
+    transaction.free_space();
     let mut remaining = ROWS_REMOVED_MAX;
     let own = Table::OF_SPACES.into_iter().map(|table| (table, index.all()));
     for (table, prefix) in

@@ -15,9 +15,9 @@ use crate::base::time::Moment;
 use crate::protocol::connect::AddressSource;
 use crate::protocol::gossip::Frame;
 use crate::protocol::gossip::router::Routing;
-use crate::protocol::membership::{Departure, Facts, Reason, StateChange, VerifiedBeacon};
+use crate::protocol::membership::{Departure, NodeFacts, Reason, StateChange, VerifiedHeartbeat};
 use crate::replica::interface::options::Options;
-use crate::replica::interface::output::{Counted, Output};
+use crate::replica::interface::output::{Metric, Output};
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::replica::sync::notices::Outbox;
@@ -56,7 +56,7 @@ impl Membership<'_> {
             let Some(space_state) = self.spaces.for_tick(&space) else { continue };
             let changes = space_state.presence.tick(now);
             // A node sends no heartbeats until a member has approved its join, and then sends one immediately.
-            let belongs = space_state.presence.belongs();
+            let belongs = space_state.presence.is_own_member();
             if belongs {
                 // Must match the fingerprint in `facts`.
                 let documents = if self.commit_uncertain {
@@ -64,9 +64,13 @@ impl Membership<'_> {
                 } else {
                     space_state.items.fingerprint().to_be_bytes()
                 };
-                space_state.presence.notice(now, self.rng, (space_state.charter.fingerprint(), documents));
+                space_state.presence.reset_backoff(
+                    now,
+                    self.rng,
+                    (space_state.charter.fingerprint(), documents),
+                );
             }
-            let is_due = belongs && space_state.presence.beacon_due(now);
+            let is_due = belongs && space_state.presence.heartbeat_due(now);
             for member in space_state.presence.take_gone_changes() {
                 self.peers.want(now, self.spaces, member);
             }
@@ -90,7 +94,7 @@ impl Membership<'_> {
 
     /// Tells the members that this node is stopping, so that those that stop too do not wait for it.
     pub(crate) fn begin_drain(&mut self, step: &mut Step<'_>, id: SpaceId) {
-        if let Some(space) = self.spaces.get_mut(&id).filter(|space| space.presence.belongs()) {
+        if let Some(space) = self.spaces.get_mut(&id).filter(|space| space.presence.is_own_member()) {
             space.presence.begin_drain();
             self.send_heartbeat(step, id, Some(Departure::Temporary));
         }
@@ -107,20 +111,20 @@ impl Membership<'_> {
         let Some((space, facts)) = self.spaces.get_mut(&space_id).zip(facts) else { return };
         // Probe the store after a failed commit, so that the next heartbeat can carry a fingerprint.
         step.wants_probe |= self.commit_uncertain;
-        let beacon = if departure.is_some() {
+        let heartbeat = if departure.is_some() {
             space.presence.sign_heartbeat(step.now, self.identity, facts, departure)
         } else {
-            space.presence.beacon(step.now, self.rng, self.identity, facts)
+            space.presence.heartbeat(step.now, self.rng, self.identity, facts)
         };
-        let payload = Frame::Beacon(beacon.to_bytes().into()).seal(space.key.current());
+        let payload = Frame::Heartbeat(heartbeat.to_bytes().into()).seal(space.key.current());
         let except =
-            space.leaves.own_withheld_from(step.now.monotonic, &beacon, space.presence.member_count());
+            space.leaves.own_withheld_from(step.now.monotonic, &heartbeat, space.presence.member_count());
         step.outputs.push(Output::Publish { topic: space.topic, payload, routing: Routing::URGENT, except });
     }
 
-    fn facts(&self, space: SpaceId, commit: u64) -> Option<Facts> {
+    fn facts(&self, space: SpaceId, commit: u64) -> Option<NodeFacts> {
         let space = self.spaces.get(&space)?;
-        Some(Facts {
+        Some(NodeFacts {
             name: self.options.name.clone(),
             version: self.options.version.clone(),
             addresses: self.peers.announced_addresses(),
@@ -139,29 +143,30 @@ impl Membership<'_> {
         step: &mut Step<'_>,
         space_id: SpaceId,
         from: AuthorKey,
-        beacon: VerifiedBeacon,
+        heartbeat: VerifiedHeartbeat,
     ) -> HeartbeatOutcome {
         let Some(space) = self.spaces.get_mut(&space_id) else {
             return HeartbeatOutcome::Ignored;
         };
-        let author = beacon.author;
+        let author = heartbeat.author;
         let now = step.now.monotonic;
         if author == self.identity.key() {
-            space.presence.on_beacon(now, self.rng, beacon);
+            space.presence.on_heartbeat(now, self.rng, heartbeat);
             return HeartbeatOutcome::Ignored;
         }
         match space.presence.member(author) {
             // Ignore a stale heartbeat. If its author sent it directly, publish the newer one that this node has, so
             // that the author raises its counter.
-            Some(sighting) if !sighting.is_new_heartbeat(beacon.counter) => {
+            Some(sighting) if !sighting.is_new_heartbeat(heartbeat.counter) => {
                 if from == author {
                     // The author's clock, and with it the counter, may have been set back.
-                    space.presence.on_clock(author, beacon.time, step.now.wall);
+                    space.presence.on_clock(author, heartbeat.time, step.now.wall);
                 }
                 if from == author
-                    && let Some(newer_heartbeat) = space.presence.correction(now, &beacon)
+                    && let Some(newer_heartbeat) = space.presence.correction(now, &heartbeat)
                 {
-                    let payload = Frame::Beacon(newer_heartbeat.to_bytes().into()).seal(space.key.current());
+                    let payload =
+                        Frame::Heartbeat(newer_heartbeat.to_bytes().into()).seal(space.key.current());
                     step.publish(Routing::URGENT, space.topic, payload);
                 }
                 return HeartbeatOutcome::Ignored;
@@ -172,16 +177,15 @@ impl Membership<'_> {
                 return HeartbeatOutcome::FromNonMember;
             }
         }
-        if !space.presence.may_speak(now, author) {
-            step.count(Counted::Refused("beacon_flood"), 1);
+        if !space.presence.charge_heartbeat(now, author) {
+            step.count(Metric::Refused("beacon_flood"), 1);
             return HeartbeatOutcome::Ignored;
         }
-        let theirs = u64::from_be_bytes(beacon.facts.documents);
+        let theirs = u64::from_be_bytes(heartbeat.facts.documents);
         // Zero means that the author has no items or had a failed commit. Neither calls for a sync from here.
         let documents_differ = theirs != 0 && theirs != space.items.fingerprint();
-        let statements_differ = beacon.facts.statements != space.charter.fingerprint();
-        let heartbeat = beacon.clone();
-        let changes = space.presence.on_beacon(now, self.rng, beacon);
+        let statements_differ = heartbeat.facts.statements != space.charter.fingerprint();
+        let changes = space.presence.on_heartbeat(now, self.rng, heartbeat.clone());
         space.presence.on_clock(author, heartbeat.time, step.now.wall);
         if is_planted("trust-any-heartbeat") {
             space.presence.on_held(now, author, step.commit - 1);
@@ -196,7 +200,7 @@ impl Membership<'_> {
             }
         }
         self.member_changes(step, space_id, changes);
-        let source = AddressSource::Beacon;
+        let source = AddressSource::Heartbeat;
         self.peers.on_discovered(now, self.rng, author, &heartbeat.facts.addresses, source);
         HeartbeatOutcome::Accepted {
             author,
@@ -208,7 +212,7 @@ impl Membership<'_> {
     /// Sets this node's addresses. A new relay is announced promptly, because it may be the only route to this node.
     pub(crate) fn set_addresses(&mut self, now: Moment, addresses: Vec<Address>) {
         if self.peers.set_listening(addresses) {
-            self.spaces.values_mut().for_each(|space| space.presence.speak_soon(now, self.rng));
+            self.spaces.values_mut().for_each(|space| space.presence.schedule_heartbeat(now, self.rng));
         }
     }
 
@@ -291,7 +295,7 @@ impl Membership<'_> {
                 continue;
             }
             // Unless a heartbeat caused the change, neighbours may disagree, so compare membership views.
-            if !change.is_doubt()
+            if !change.is_suspicion()
                 && change.reason != Reason::Heard
                 && let Some(space_state) = self.spaces.get_mut(&space)
             {

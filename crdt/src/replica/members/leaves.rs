@@ -11,7 +11,7 @@ use super::heartbeats::Membership;
 use crate::base::codec::Signable;
 use crate::base::id::{AuthorKey, SpaceId};
 use crate::base::time::Moment;
-use crate::protocol::membership::{Beacon, Holdings, Presence, Roster, View, own_beacon_period};
+use crate::protocol::membership::{Fingerprints, Heartbeat, Presence, Roster, View, interval_for};
 use crate::protocol::sync::Greeting;
 use crate::protocol::sync::Request;
 use crate::replica::state::space::Space;
@@ -40,7 +40,7 @@ pub(crate) fn mark(tag: [u8; 16], space: &Space, own: AuthorKey) -> Greeting {
 pub(crate) struct LeafNeighbours {
     neighbours: BTreeMap<AuthorKey, Corrected>,
     /// The time and fingerprints of the last heartbeat of this node that they were sent.
-    last_sent: Option<(Moment, Holdings)>,
+    last_sent: Option<(Moment, Fingerprints)>,
 }
 
 /// Both nodes' digests at the time when a leaf was last sent a correction, which is not repeated.
@@ -65,14 +65,14 @@ impl LeafNeighbours {
 
     /// The neighbours that a heartbeat is not about. One that it reports lost must refute that, and one whose key signed
     /// it has a duplicate.
-    fn unconcerned(&self, heartbeat: &Beacon) -> Vec<AuthorKey> {
+    fn unconcerned(&self, heartbeat: &Heartbeat) -> Vec<AuthorKey> {
         let is_named =
             |key: AuthorKey| heartbeat.author == key || heartbeat.lost.iter().any(|lost| lost.author == key);
         self.keys().filter(|key| !is_named(*key)).collect()
     }
 
     /// The neighbours that are not sent another member's heartbeat. Call it before the heartbeat is applied.
-    pub(crate) fn withheld_from(&self, presence: &Presence, heartbeat: &Beacon) -> Vec<AuthorKey> {
+    pub(crate) fn withheld_from(&self, presence: &Presence, heartbeat: &Heartbeat) -> Vec<AuthorKey> {
         if self.neighbours.is_empty() || presence.changes_roster(heartbeat) {
             return Vec::new();
         }
@@ -84,12 +84,12 @@ impl LeafNeighbours {
     pub(super) fn own_withheld_from(
         &mut self,
         now: Moment,
-        heartbeat: &Beacon,
+        heartbeat: &Heartbeat,
         members: usize,
     ) -> Vec<AuthorKey> {
         let holdings = (heartbeat.facts.statements, heartbeat.facts.documents);
         let is_due = self.last_sent.is_none_or(|(at, sent)| {
-            now.since(at) >= if sent == holdings { UNCHANGED_SPACING } else { own_beacon_period(members) / 2 }
+            now.since(at) >= if sent == holdings { UNCHANGED_SPACING } else { interval_for(members) / 2 }
         });
         if is_due || heartbeat.leaving {
             self.last_sent = Some((now, holdings));

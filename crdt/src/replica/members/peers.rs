@@ -21,13 +21,13 @@ use crate::base::address::Address;
 use crate::base::id::{AuthorKey, SpaceId};
 use crate::base::limits::ADDRESSES_MAX;
 use crate::base::time::{Moment, Now};
-use crate::protocol::budget::{Budget, Offence, OffenceAction, OverBudget, Usage};
 use crate::protocol::connect::{
     AddressSource, BlockError, ConnectAction, ConnectPolicy, DialTarget, Direction,
 };
 use crate::protocol::gossip::Refused;
-use crate::protocol::membership::{Reason, Sighting, State};
-use crate::replica::interface::output::{Counted, Output, Refusal, Reply, Verdict};
+use crate::protocol::membership::{MemberRecord, Reason, State};
+use crate::protocol::rate_limit::{Offence, Penalty, RateLimited, RateLimiter, Usage};
+use crate::replica::interface::output::{Metric, Output, Refusal, Reply, Verdict};
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
@@ -42,14 +42,14 @@ fn count(spaces: &Spaces, key: AuthorKey) -> usize {
 }
 
 /// A state restored from the store is unconfirmed, so it counts as away.
-fn is_away(sighting: &Sighting) -> bool {
+fn is_away(sighting: &MemberRecord) -> bool {
     sighting.state == State::Away || sighting.reason == Reason::Remembered
 }
 
 /// Connection policy and rate limits for all peers, across spaces.
 pub(crate) struct Peers {
     connect: ConnectPolicy,
-    budget: Budget,
+    budget: RateLimiter,
     /// This node's own addresses.
     listening: Vec<Address>,
     seed_hosts: Vec<seeds::SeedHost>,
@@ -68,7 +68,7 @@ impl Peers {
     pub(crate) fn new(own: AuthorKey, now: Moment) -> Self {
         Self {
             connect: ConnectPolicy::new(own),
-            budget: Budget::new(),
+            budget: RateLimiter::new(),
             listening: Vec::new(),
             seed_hosts: Vec::new(),
             members_changed: true,
@@ -92,7 +92,7 @@ impl Peers {
         self.connect.set_metered();
     }
 
-    pub(crate) fn budget(&self) -> &Budget {
+    pub(crate) fn budget(&self) -> &RateLimiter {
         &self.budget
     }
 
@@ -316,7 +316,7 @@ impl Peers {
         }
     }
 
-    pub(crate) fn charge(&mut self, now: Moment, peer: AuthorKey, usage: Usage) -> Result<(), OverBudget> {
+    pub(crate) fn charge(&mut self, now: Moment, peer: AuthorKey, usage: Usage) -> Result<(), RateLimited> {
         self.budget.charge(now, peer, usage)
     }
 
@@ -326,7 +326,7 @@ impl Peers {
         step: &mut Step<'_>,
         peer: AuthorKey,
         usage: Usage,
-    ) -> Result<(), OverBudget> {
+    ) -> Result<(), RateLimited> {
         let now = step.now.monotonic;
         self.budget.charge(now, peer, usage).inspect_err(|_| {
             if self.budget.charge(now, peer, Usage::Refusal).is_err() {
@@ -359,10 +359,10 @@ impl Peers {
         code: &'static str,
     ) {
         step.outputs.push(Output::Offence { peer, offence, code });
-        match self.budget.offend(step.now.monotonic, peer, offence) {
-            OffenceAction::Ignore => {}
-            OffenceAction::Disconnect => step.outputs.push(Output::Disconnect { peer, reason: code }),
-            OffenceAction::Block(time) => {
+        match self.budget.record_violation(step.now.monotonic, peer, offence) {
+            Penalty::Ignore => {}
+            Penalty::Disconnect => step.outputs.push(Output::Disconnect { peer, reason: code }),
+            Penalty::Block(time) => {
                 // Disconnect even if the block list is full.
                 step.outputs.push(Output::Disconnect { peer, reason: code });
                 self.block(step, peer, Some(time)).ok();
@@ -394,7 +394,7 @@ impl Peers {
         offence: Option<Offence>,
         code: &'static str,
     ) {
-        step.count(Counted::Refused(code), 1);
+        step.count(Metric::Refused(code), 1);
         if let Some(offence) = offence {
             self.offend(step, from, offence, code);
         }

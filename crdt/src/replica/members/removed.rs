@@ -21,7 +21,7 @@ use crate::replica::sync::sessions::peer::Peer;
 /// Time that a removed node gets to push its proof, or the next page of it.
 const PUSH_TIME: Duration = Duration::from_secs(5);
 /// Time after which it is disconnected in any case.
-const EXCHANGE_TIME_MAX: Duration = Duration::from_secs(5 * 60);
+const SYNC_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 const REDIAL: Backoff = Backoff::new(Duration::from_secs(2), RETRY_MAX);
 /// Most peers whose exchanges are counted. Any other gets the proof on each connection.
 const COUNTED_PEERS_MAX: usize = 4_096;
@@ -56,7 +56,7 @@ impl RemovedPeers {
     /// Takes the number of spaces of which a connected peer is a member.
     pub(crate) fn set_memberships(&mut self, now: Moment, spaces: &Spaces, peer: AuthorKey, count: usize) {
         if count == 0 && spaces.values().any(|space| space.charter.is_removed(peer)) {
-            let exchange = Exchange { check_at: now + PUSH_TIME, deadline: now + EXCHANGE_TIME_MAX };
+            let exchange = Exchange { check_at: now + PUSH_TIME, deadline: now + SYNC_TIME_MAX };
             self.connected.entry(peer).or_insert(exchange);
         } else {
             self.connected.remove(&peer);

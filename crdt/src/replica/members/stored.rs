@@ -21,7 +21,7 @@ pub(crate) fn load(
     walk_prefix(store, Table::Sightings, &all, |key, value| {
         let member = key.get(all.len()..).and_then(AuthorKey::from_slice);
         if let Some((member, seen)) = member.zip(record(value, "sighting record").ok()) {
-            presence.remember(now, member, seen);
+            presence.restore(now, member, seen);
         }
         Ok(())
     })?;

@@ -13,7 +13,7 @@ use super::heartbeats::Membership;
 use crate::base::id::{AuthorKey, SpaceId};
 use crate::base::time::Moment;
 use crate::protocol::connect::AddressSource;
-use crate::protocol::membership::{Hearsay, State, StateChange, View};
+use crate::protocol::membership::{RelayedHeartbeat, State, StateChange, View};
 use crate::protocol::sync::{NOTICE_ITEMS_MAX, Request};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
@@ -59,7 +59,7 @@ impl Membership<'_> {
             && held.views.on_greeting(now, peer)
             && self.peers.policy().is_leaf()
         {
-            held.presence.speak_soon(now, self.rng);
+            held.presence.schedule_heartbeat(now, self.rng);
         }
     }
 
@@ -98,7 +98,7 @@ impl Membership<'_> {
     }
 
     /// Queues the heartbeats that a neighbour lacks, in place of any that are still queued.
-    fn send_heartbeats(&mut self, space: SpaceId, peer: AuthorKey, newer: &[Hearsay]) {
+    fn send_heartbeats(&mut self, space: SpaceId, peer: AuthorKey, newer: &[RelayedHeartbeat]) {
         self.notices.drop_heartbeats(peer, space);
         for page in newer.chunks(NOTICE_ITEMS_MAX) {
             self.notices.push(peer, heartbeats(space, page));
@@ -110,7 +110,7 @@ impl Membership<'_> {
         step: &mut Step<'_>,
         space: SpaceId,
         peer: AuthorKey,
-        relayed: Vec<Hearsay>,
+        relayed: Vec<RelayedHeartbeat>,
     ) {
         let Some(space_state) = self.spaces.get_mut(&space) else { return };
         let now = step.now.monotonic;
@@ -120,15 +120,16 @@ impl Membership<'_> {
         }
         pass_on(space_state, peer, &relayed, self.notices);
         for heartbeat in relayed {
-            let author = heartbeat.beacon.author;
+            let author = heartbeat.heartbeat.author;
             changes.extend(space_state.presence.on_relayed_heartbeat(now, peer, heartbeat));
-            if let Some(latest) = space_state.presence.member(author).and_then(|seen| seen.beacon.as_ref()) {
+            if let Some(latest) = space_state.presence.member(author).and_then(|seen| seen.heartbeat.as_ref())
+            {
                 self.peers.on_discovered(
                     now,
                     self.rng,
                     author,
                     &latest.facts.addresses,
-                    AddressSource::Beacon,
+                    AddressSource::Heartbeat,
                 );
             }
         }
@@ -152,9 +153,9 @@ impl Membership<'_> {
     }
 }
 
-fn heartbeats(space: SpaceId, page: &[Hearsay]) -> Request {
-    let heartbeats = page.iter().map(|Hearsay { beacon, age, liveness }| {
-        (beacon.to_bytes().into(), u64::try_from(age.as_millis()).unwrap_or(u64::MAX), *liveness)
+fn heartbeats(space: SpaceId, page: &[RelayedHeartbeat]) -> Request {
+    let heartbeats = page.iter().map(|RelayedHeartbeat { heartbeat, age, liveness }| {
+        (heartbeat.to_bytes().into(), u64::try_from(age.as_millis()).unwrap_or(u64::MAX), *liveness)
     });
     Request::Heartbeats { space, heartbeats: heartbeats.collect() }
 }
@@ -173,7 +174,7 @@ fn introduce(now: Moment, space: &mut Space, peer: AuthorKey, notices: &mut Outb
     {
         notices.push(peer, heartbeats(space.id, &[own]));
         // No membership view will now show that the more distant members lack it.
-        space.presence.speak_soon(now, rng);
+        space.presence.schedule_heartbeat(now, rng);
     }
     if let Some(view) = space.presence.request_unknown() {
         notices.push(peer, Request::View { space: space.id, view });
@@ -182,17 +183,17 @@ fn introduce(now: Moment, space: &mut Space, peer: AuthorKey, notices: &mut Outb
 
 /// Forwards news of names, versions and departures to the leaves, from which gossip will now withhold them. The other
 /// neighbours get only the sender's own introduction.
-fn pass_on(space: &Space, sender: AuthorKey, relayed: &[Hearsay], notices: &mut Outbox) {
-    let is_news = |it: &&Hearsay| {
-        let known = space.presence.member(it.beacon.author).filter(|_| it.beacon.space == space.id);
-        known.is_some_and(|known| known.counter() < it.beacon.counter)
-            && space.presence.changes_roster(&it.beacon)
+fn pass_on(space: &Space, sender: AuthorKey, relayed: &[RelayedHeartbeat], notices: &mut Outbox) {
+    let is_news = |it: &&RelayedHeartbeat| {
+        let known = space.presence.member(it.heartbeat.author).filter(|_| it.heartbeat.space == space.id);
+        known.is_some_and(|known| known.counter() < it.heartbeat.counter)
+            && space.presence.changes_roster(&it.heartbeat)
     };
     let news = Vec::from_iter(relayed.iter().filter(is_news).cloned());
     if news.is_empty() {
         return;
     }
-    let is_introduction = matches!(&news[..], [only] if only.beacon.author == sender);
+    let is_introduction = matches!(&news[..], [only] if only.heartbeat.author == sender);
     for peer in space.leaves.keys().chain(space.views.neighbours().filter(|_| is_introduction)) {
         if peer != sender && space.charter.is_member(peer) && has_room(notices, peer) {
             notices.push(peer, heartbeats(space.id, &news));

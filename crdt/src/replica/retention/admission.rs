@@ -9,14 +9,14 @@ use super::rewrites::erase_document;
 use super::{Context, Fate, Progress, Retention};
 use crate::base::id::{Actor, AuthorKey, DocumentName};
 use crate::base::planted::is_planted;
-use crate::document::{Annotation, Compactor, PoisonReason};
+use crate::document::{Annotation, Compactor, RejectionReason};
 use crate::history::chunk::{ChangeChunk, Serial};
 use crate::history::delta::VerifiedDelta;
 use crate::history::incarnation::VerifiedIncarnation;
 use crate::history::{ItemKey, Items, Source, originals};
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::{Counted, Refusal, store_error};
+use crate::replica::interface::output::{Metric, Refusal, store_error};
 use crate::replica::state::space::{OwnIncarnation, Space};
 use crate::replica::state::step::Step;
 use crate::store::retention::{DECISIONS_SUFFIX, DormantRecord};
@@ -128,7 +128,7 @@ impl Retention {
         }
         let base = source.base()?.and_then(|base| Compactor::resume(&base.snapshot));
         let verdict = base.ok_or_else(|| source.damaged_base())?.add(chunk.clone(), bytes.to_vec());
-        Ok(!matches!(verdict, Err(PoisonReason::Dependency(_))))
+        Ok(!matches!(verdict, Err(RejectionReason::Dependency(_))))
     }
 }
 
@@ -183,7 +183,7 @@ pub(crate) fn without_pruned(
     }
     let pruned = space.retention.pruned_prefix(space.index, &space.items, &step.transaction, &delta)?;
     let Some(delta) = delta.without_first(pruned).filter(|_| !is_erased) else {
-        step.count(Counted::Refused(if is_erased { "erased" } else { "pruned" }), 1);
+        step.count(Metric::Refused(if is_erased { "erased" } else { "pruned" }), 1);
         return Ok(Err(DeltaOutcome::AuthorsFault));
     };
     let source = Source { store: &step.transaction, space: space.index, name: &name };

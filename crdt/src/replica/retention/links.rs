@@ -20,7 +20,7 @@ use crate::charter::Charter;
 use crate::history::ItemKey;
 use crate::protocol::sync::retention::{BaselineId, Receipt, RetentionRequest, Status, Summary};
 use crate::protocol::sync::{Response, Signed};
-use crate::replica::interface::output::Counted;
+use crate::replica::interface::output::Metric;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::chunk::CHUNK_BYTES;
 use crate::replica::sync::sessions::Task;
@@ -156,7 +156,7 @@ impl Retention {
         let known = &mut link.unstored.get_or_insert_with(new).items;
         let room = UNSTORED_MAX - known.len();
         step.count(
-            Counted::Refused("other_baseline"),
+            Metric::Refused("other_baseline"),
             items.filter(|item| known.insert(*item)).take(room).count() as u64,
         );
     }

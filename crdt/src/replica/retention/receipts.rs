@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::id::{AuthorKey, SpaceId};
-use crate::base::limits::EXCHANGE_CHUNK_BYTES;
+use crate::base::limits::SYNC_CHUNK_BYTES;
 use crate::base::time::Moment;
 use crate::protocol::sync::Signed;
 use crate::protocol::sync::confirm::Envelope;
@@ -121,7 +121,7 @@ impl Receipts {
         for (at, receipt) in newer {
             page.push(receipt.envelope().clone());
             bytes += receipt.envelope().body.len() + 128;
-            if page.len() == LISTED_MAX || bytes >= EXCHANGE_CHUNK_BYTES / 16 {
+            if page.len() == LISTED_MAX || bytes >= SYNC_CHUNK_BYTES / 16 {
                 return (page, (*at, true));
             }
         }

@@ -31,7 +31,7 @@ use crate::protocol::membership::ShortKey;
 use crate::protocol::sync::Signed;
 use crate::protocol::sync::retention::{ABSENT_MAX, Receipt, Summary};
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::Note;
+use crate::replica::interface::output::LogEvent;
 use crate::replica::maintenance::background::RetryTimer;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
@@ -441,7 +441,7 @@ pub(crate) fn tick(
 ) -> Option<AuthorKey> {
     let mut blob_source = None;
     if let Err(error) = tend(writer, step, asks_keepers, &mut blob_source) {
-        step.note(Note::StoreFault { error });
+        step.note(LogEvent::StoreFault { error });
         let retention = &mut writer.space_mut().retention;
         retention.work = Stage::Idle.into();
         retention.schedule.retry.fail(step.now.monotonic);

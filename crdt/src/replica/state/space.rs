@@ -26,9 +26,9 @@ use crate::document::Rewrite;
 use crate::document::Stamp;
 use crate::history::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::history::{Items, Source, Summary};
-use crate::protocol::gossip::Screener;
+use crate::protocol::gossip::MessageValidator;
 use crate::protocol::membership::{Presence, Progress};
-use crate::replica::Note;
+use crate::replica::LogEvent;
 use crate::replica::authority::all_spaces::AllSpaces;
 use crate::replica::authority::forks::state::{Forks, cuts};
 use crate::replica::authority::gossip_key::GossipKey;
@@ -146,12 +146,12 @@ pub(crate) fn stored_incarnation(
     index: SpaceIndex,
     actor: Actor,
 ) -> Result<Option<VerifiedIncarnation>, StoreError> {
-    cached_incarnation(&Screener::default(), store, index, actor)
+    cached_incarnation(&MessageValidator::default(), store, index, actor)
 }
 
-/// Reads an actor's incarnation from the store, and verifies it unless the screener has done so before.
+/// Reads an actor's incarnation from the store, and verifies it unless the validator has done so before.
 pub(crate) fn cached_incarnation(
-    screener: &Screener,
+    validator: &MessageValidator,
     store: &dyn StoreRead,
     index: SpaceIndex,
     actor: Actor,
@@ -160,11 +160,11 @@ pub(crate) fn cached_incarnation(
         return Ok(None);
     };
     let incarnation: Incarnation = record(&value, "incarnation")?;
-    let verified = screener
+    let verified = validator
         .verified(incarnation)
         .map_err(|error| StoreError::Corrupt(format!("a stored incarnation: {error}")))?;
     if verified.actor() == actor {
-        screener.learn_incarnation(verified.clone());
+        validator.learn_incarnation(verified.clone());
         Ok(Some(verified))
     } else {
         Err(StoreError::Corrupt("a stored incarnation belongs to another actor".into()))
@@ -177,7 +177,7 @@ impl Space {
         let has_work = self.ticket.is_some()
             || !self.forks.is_empty()
             || self.routes.has_unanswered()
-            || self.presence.has_news();
+            || self.presence.is_dirty();
         let timers = [
             self.presence.next_wakeup(),
             self.views.next_wakeup(),
@@ -338,7 +338,7 @@ impl Space {
         };
         if let Err(error) = updated {
             self.has_catalog = false;
-            step.note(Note::StoreFault { error });
+            step.note(LogEvent::StoreFault { error });
         }
         let transaction = &mut step.transaction;
         if name.has_dot_segment() {
@@ -409,10 +409,10 @@ impl Space {
         }
     }
 
-    /// Rotates the gossip key if the removals have changed, and passes the current key to the screener.
-    pub(crate) fn refresh_key(&mut self, rng: &mut ChaCha8Rng, screener: &Screener) {
+    /// Rotates the gossip key if the removals have changed, and passes the current key to the validator.
+    pub(crate) fn refresh_key(&mut self, rng: &mut ChaCha8Rng, validator: &MessageValidator) {
         self.key.refresh(&self.charter, rng);
-        screener.learn_key(self.topic, self.id, self.key.current().clone());
+        validator.learn_key(self.topic, self.id, self.key.current().clone());
     }
 
     /// Returns this node's fingerprint and its document and change counts.

@@ -149,8 +149,10 @@ impl Spaces {
     /// A node's name, from its heartbeat or else its charter. The space `first` is tried before the others.
     pub(crate) fn name_of(&self, key: AuthorKey, first: Option<SpaceId>) -> Option<Label> {
         first.and_then(|id| self.get(&id)).into_iter().chain(self.values()).find_map(|space| {
-            let announced = space.presence.member(key).and_then(|sighting| sighting.beacon.as_ref());
-            announced.map(|beacon| beacon.facts.name.clone()).or_else(|| space.charter.member(key)?.name)
+            let announced = space.presence.member(key).and_then(|sighting| sighting.heartbeat.as_ref());
+            announced
+                .map(|heartbeat| heartbeat.facts.name.clone())
+                .or_else(|| space.charter.member(key)?.name)
         })
     }
 

@@ -10,7 +10,7 @@ use crate::history::chunk::ChangeChunk;
 use crate::protocol::gossip::outgoing::Outgoing;
 use crate::protocol::gossip::router::Routing;
 use crate::replica::interface::input::RequestTicket;
-use crate::replica::interface::output::{Counted, Note, Output, Refusal, Reply};
+use crate::replica::interface::output::{LogEvent, Metric, Output, Refusal, Reply};
 use crate::replica::retention::OverdueEvents;
 use crate::store::tables::Transaction;
 use crate::store::{StoreError, StoreRead};
@@ -124,7 +124,7 @@ impl<'s> Step<'s> {
         self.outputs.push(Output::Reply { ticket, reply });
     }
 
-    pub(crate) fn count(&mut self, what: Counted, by: u64) {
+    pub(crate) fn count(&mut self, what: Metric, by: u64) {
         if by > 0 {
             self.outputs.push(Output::Count { what, by });
         }
@@ -134,14 +134,14 @@ impl<'s> Step<'s> {
         self.outputs.push(Output::Publish { topic, payload, routing, except: Vec::new() });
     }
 
-    pub(crate) fn note(&mut self, note: Note) {
-        self.outputs.push(Output::Note(note));
+    pub(crate) fn note(&mut self, note: LogEvent) {
+        self.outputs.push(Output::LogEvent(note));
     }
 
     /// Runs one independent part of the step. A store error is reported and does not stop the other parts.
     pub(crate) fn attempt(&mut self, part: impl FnOnce(&mut Self) -> Result<(), StoreError>) {
         if let Err(error) = part(self) {
-            self.note(Note::StoreFault { error });
+            self.note(LogEvent::StoreFault { error });
         }
     }
 

@@ -19,11 +19,11 @@ use crate::base::id::{AuthorKey, DocumentName, Position, SpaceId};
 use crate::base::limits::{COMPARED_ITEMS_MAX, COMPARISONS_MAX};
 use crate::base::time::Moment;
 use crate::history::ItemKey;
-use crate::protocol::budget::Offence;
-use crate::protocol::gossip::ScreenedAnswer;
+use crate::protocol::gossip::ValidatedResponse;
 use crate::protocol::membership::{Reason, State};
-use crate::protocol::sync::{Look, Reconciliation, Request, Response, Standing, encode_message};
-use crate::replica::interface::comparison::{Compared, Comparison, Held, Unasked};
+use crate::protocol::rate_limit::Offence;
+use crate::protocol::sync::{Reconciliation, Request, Response, StatusRequest, SyncStatus, encode_message};
+use crate::replica::interface::comparison::{ComparedState, Comparison, ComparisonError, ComparisonOutcome};
 use crate::replica::interface::input::RequestTicket;
 use crate::replica::interface::output::{Output, Refusal, Reply};
 use crate::replica::members::peers::Peers;
@@ -54,7 +54,7 @@ struct Comparing {
     ask_at: Option<Moment>,
     stage: Stage,
     /// This node's state when the comparison began.
-    ours: Held,
+    ours: ComparedState,
     round_trips: u32,
     sent: u64,
     received: u64,
@@ -65,9 +65,9 @@ enum Stage {
     /// Request the peer's position and fingerprints.
     Look,
     /// Reconcile ranges to find the differing items.
-    Ranges { theirs: Standing, reconciliation: Box<Reconciliation> },
+    Ranges { theirs: SyncStatus, reconciliation: Box<Reconciliation> },
     /// Request the peer's state again, with the names of items unknown here.
-    Name { theirs: Standing, found: DifferingItems },
+    Name { theirs: SyncStatus, found: DifferingItems },
 }
 
 /// Identifies the comparison that a request in flight belongs to.
@@ -105,7 +105,7 @@ impl Comparisons {
             return Err(Refusal::TooMany { what: "comparisons" });
         }
         let began = step.now.monotonic;
-        let ours = Held { position: context.position, fingerprint: space.items.fingerprint() };
+        let ours = ComparedState { position: context.position, fingerprint: space.items.fingerprint() };
         self.running.push(Comparing {
             ticket,
             began,
@@ -158,7 +158,7 @@ impl Comparisons {
         context: &mut CompareContext<'_>,
         peer: AuthorKey,
         pending: PendingRequest,
-        answer: Result<ScreenedAnswer, String>,
+        answer: Result<ValidatedResponse, String>,
     ) {
         let Some(index) = self.running.iter().position(|known| known.ticket == pending.0) else {
             return;
@@ -169,24 +169,24 @@ impl Comparisons {
                 self.retry(now, pending);
                 return;
             }
-            Ok(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
+            Ok(ValidatedResponse::Plain(Response::Busy { retry_after_ms })) => {
                 let pause = Duration::from_millis(retry_after_ms.into()).clamp(RETRY_DELAY.0, RETRY_DELAY.1);
                 self.running[index].ask_at = Some(now + pause);
                 return;
             }
-            Ok(ScreenedAnswer::Plain(Response::Refused { reason, .. })) => {
-                self.finish(step, index, Ok(Compared::Unasked(Unasked::Refused(reason))));
+            Ok(ValidatedResponse::Plain(Response::Refused { reason, .. })) => {
+                self.finish(step, index, Ok(ComparisonOutcome::Unasked(ComparisonError::Refused(reason))));
                 return;
             }
-            Ok(ScreenedAnswer::Malformed(error)) => {
+            Ok(ValidatedResponse::Malformed(error)) => {
                 if !error.is_newer() {
                     context.peers.offend(step, peer, Offence::Garbage, "malformed_answer");
                 }
-                let why = Unasked::Refused(error.to_string());
-                self.finish(step, index, Ok(Compared::Unasked(why)));
+                let why = ComparisonError::Refused(error.to_string());
+                self.finish(step, index, Ok(ComparisonOutcome::Unasked(why)));
                 return;
             }
-            Ok(ScreenedAnswer::Plain(response)) => response,
+            Ok(ValidatedResponse::Plain(response)) => response,
             Ok(_) => Response::Done,
         };
         let mut comparing = self.running.swap_remove(index);
@@ -202,7 +202,7 @@ impl Comparisons {
         }
     }
 
-    fn finish(&mut self, step: &mut Step<'_>, index: usize, outcome: Result<Compared, Refusal>) {
+    fn finish(&mut self, step: &mut Step<'_>, index: usize, outcome: Result<ComparisonOutcome, Refusal>) {
         let comparing = self.running.swap_remove(index);
         step.reply(comparing.ticket, outcome.map(Reply::Compared));
     }
@@ -219,15 +219,19 @@ impl Comparing {
         if !context.sessions.spaces().contains_key(&self.params.space) {
             return Some(Err(Refusal::UnknownSpace(self.params.space)));
         }
-        let unasked = |why| Some(Ok(Reply::Compared(Compared::Unasked(why))));
+        let unasked = |why| Some(Ok(Reply::Compared(ComparisonOutcome::Unasked(why))));
         if !context.sessions.peers().contains_key(&self.params.peer) {
             if self.reach(step, context) {
                 return None;
             }
-            return unasked(if self.round_trips == 0 { Unasked::NotConnected } else { Unasked::Lost });
+            return unasked(if self.round_trips == 0 {
+                ComparisonError::NotConnected
+            } else {
+                ComparisonError::Lost
+            });
         }
         if now >= self.until {
-            return unasked(Unasked::TimedOut);
+            return unasked(ComparisonError::TimedOut);
         }
         if self.ask_at.is_some_and(|at| at <= now) {
             if !Slots::new(context.sessions.peers()).has_room(self.params.peer, Kind::Compare) {
@@ -236,7 +240,7 @@ impl Comparing {
             }
             let space = self.params.space;
             let request = match &mut self.stage {
-                Stage::Look => Request::Look(Look { space, items: Vec::new() }),
+                Stage::Look => Request::Look(StatusRequest { space, items: Vec::new() }),
                 Stage::Ranges { reconciliation, .. } => {
                     // Resend a lost request unchanged.
                     let ranges = reconciliation
@@ -245,7 +249,9 @@ impl Comparing {
                         .unwrap_or_default();
                     Request::Reconcile { space, salt: reconciliation.salt(), ranges }
                 }
-                Stage::Name { found, .. } => Request::Look(Look { space, items: found.unknown.clone() }),
+                Stage::Name { found, .. } => {
+                    Request::Look(StatusRequest { space, items: found.unknown.clone() })
+                }
             };
             self.ask_at = None;
             self.sent += encode_message(&request).len() as u64;
@@ -287,7 +293,7 @@ impl Comparing {
         step: &mut Step<'_>,
         context: &mut CompareContext<'_>,
         response: Response,
-    ) -> Result<Option<Result<Compared, Refusal>>, StoreError> {
+    ) -> Result<Option<Result<ComparisonOutcome, Refusal>>, StoreError> {
         let Some(space) = context.sessions.spaces().get(&self.params.space) else {
             return Ok(Some(Err(Refusal::UnknownSpace(self.params.space))));
         };
@@ -316,8 +322,8 @@ impl Comparing {
             }
             _ => {
                 context.peers.offend(step, self.params.peer, Offence::Garbage, "unexpected_answer");
-                let why = Unasked::Refused("its response does not match the request".to_owned());
-                return Ok(Some(Ok(Compared::Unasked(why))));
+                let why = ComparisonError::Refused("its response does not match the request".to_owned());
+                return Ok(Some(Ok(ComparisonOutcome::Unasked(why))));
             }
         }
         Ok(None)
@@ -328,18 +334,21 @@ impl Comparing {
         &self,
         step: &Step<'_>,
         context: &CompareContext<'_>,
-        before: &Standing,
-        after: &Standing,
+        before: &SyncStatus,
+        after: &SyncStatus,
         found: DifferingItems,
-    ) -> Result<Result<Compared, Refusal>, StoreError> {
+    ) -> Result<Result<ComparisonOutcome, Refusal>, StoreError> {
         let Some(space) = context.sessions.spaces().get(&self.params.space) else {
             return Ok(Err(Refusal::UnknownSpace(self.params.space)));
         };
         let (differences, resolved) = differences(step, space, &self.params, &found, after)?;
-        let held = |standing: &Standing| Held { position: standing.position, fingerprint: standing.items };
-        Ok(Ok(Compared::With(Box::new(Comparison {
+        let held = |standing: &SyncStatus| ComparedState {
+            position: standing.position,
+            fingerprint: standing.items,
+        };
+        Ok(Ok(ComparisonOutcome::With(Box::new(Comparison {
             ours: self.ours,
-            ours_after: Held { position: context.position, fingerprint: space.items.fingerprint() },
+            ours_after: ComparedState { position: context.position, fingerprint: space.items.fingerprint() },
             theirs: held(before),
             theirs_after: held(after),
             charters_equal: after.statements == space.charter.fingerprint(),

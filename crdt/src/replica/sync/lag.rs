@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::base::time::Moment;
 use crate::history::stored_delta;
-use crate::protocol::sync::Less;
+use crate::protocol::sync::PeerBehind;
 use crate::replica::state::space::Space;
 use crate::store::StoreRead;
 
@@ -54,7 +54,13 @@ impl ArrivalTimes {
     }
 
     /// The lag at time `at` of a peer that was then or later behind in these items.
-    pub(crate) fn lag(&self, at: Moment, store: &dyn StoreRead, space: &Space, behind: &[Less]) -> Duration {
+    pub(crate) fn lag(
+        &self,
+        at: Moment,
+        store: &dyn StoreRead,
+        space: &Space,
+        behind: &[PeerBehind],
+    ) -> Duration {
         let arrivals = behind.iter().take(ITEMS_READ_MAX).map(|item| first_lacked(store, space, item));
         arrivals.min().map_or(Duration::ZERO, |arrival| self.age(at, arrival))
     }
@@ -62,7 +68,7 @@ impl ArrivalTimes {
 
 /// The arrival number of the first change of an item that a peer lacks. It is never too high: compaction keeps the
 /// lowest number, and a delta that is pruned or unreadable counts as the oldest.
-pub(crate) fn first_lacked(store: &dyn StoreRead, space: &Space, behind: &Less) -> u64 {
+pub(crate) fn first_lacked(store: &dyn StoreRead, space: &Space, behind: &PeerBehind) -> u64 {
     let seq = behind.theirs.saturating_add(1);
     let item = space.items.item(behind.mine.key);
     item.and_then(|item| stored_delta(store, space.index, &item.document(), item.actor, seq).ok()?)

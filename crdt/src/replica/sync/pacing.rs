@@ -64,6 +64,9 @@ impl Pacing {
 fn must_follow(output: &Output) -> bool {
     matches!(
         output,
-        Output::Publish { .. } | Output::Ask { .. } | Output::Answer { .. } | Output::Unsubscribe(_)
+        Output::Publish { .. }
+            | Output::SendRequest { .. }
+            | Output::SendResponse { .. }
+            | Output::Unsubscribe(_)
     )
 }

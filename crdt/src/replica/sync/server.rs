@@ -14,16 +14,16 @@ use minicbor::bytes::ByteVec;
 use self::chunk::deltas;
 use self::queue::{Fetch, Fetches};
 use crate::base::id::{AuthorKey, Position, StatementId};
-use crate::base::limits::{COMPARED_ITEMS_MAX, STATEMENT_TIPS_TOLD_MAX};
+use crate::base::limits::{COMPARED_ITEMS_MAX, STATEMENT_TIPS_SENT_MAX};
 use crate::base::time::Moment;
 use crate::history::{ItemKey, Items};
-use crate::protocol::budget::{OverBudget, Usage};
-use crate::protocol::gossip::Screener;
+use crate::protocol::gossip::MessageValidator;
+use crate::protocol::rate_limit::{RateLimited, Usage};
 use crate::protocol::sync::{
-    ItemName, LISTED_ITEMS_MAX, OfferedItem, RangeAnswer, RefusalCode, Response, Standing, Tiles,
+    ItemName, LISTED_ITEMS_MAX, OfferedItem, RangeResponse, RefusalCode, Response, SyncStatus, Tiles,
     answer_counting, encode_message, offered,
 };
-use crate::replica::interface::output::{Counted, Note, Output};
+use crate::replica::interface::output::{LogEvent, Metric, Output};
 use crate::replica::members::peers::Peers;
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
@@ -40,15 +40,15 @@ const ITEM_COST: u64 = 72;
 
 /// The serving side of anti-entropy. Callers pass only spaces of which the peer is a member.
 pub(crate) struct Server {
-    screener: Screener,
+    validator: MessageValidator,
     fetches: Fetches,
     /// Earliest time at which each connected peer is served again after exceeding its budget.
     served_from: BTreeMap<AuthorKey, Moment>,
 }
 
 impl Server {
-    pub(crate) fn new(screener: Screener) -> Self {
-        Self { screener, fetches: Fetches::default(), served_from: BTreeMap::new() }
+    pub(crate) fn new(validator: MessageValidator) -> Self {
+        Self { validator, fetches: Fetches::default(), served_from: BTreeMap::new() }
     }
 
     pub(crate) fn on_peer_up(&mut self, now: Moment, peer: AuthorKey) {
@@ -69,7 +69,7 @@ impl Server {
         space: &Space,
         tips: &[StatementId],
         after: u64,
-    ) -> Result<Response, OverBudget> {
+    ) -> Result<Response, RateLimited> {
         self.check_budget(now, peer)?;
         let (response, bytes) = statements(space, tips, after);
         self.charge(now, peers, peer, bytes as u64)?;
@@ -85,7 +85,7 @@ impl Server {
         space: &Space,
         salt: u64,
         ranges: &Tiles,
-    ) -> Result<Response, OverBudget> {
+    ) -> Result<Response, RateLimited> {
         self.check_budget(now, peer)?;
         // A refusal would abort the peer's session, and with it the sync of other spaces.
         let none = Items::new(space.id);
@@ -103,16 +103,16 @@ impl Server {
         peer: AuthorKey,
         space: &Space,
         (after, limit): (Option<ItemKey>, u64),
-    ) -> Result<Response, OverBudget> {
+    ) -> Result<Response, RateLimited> {
         let limit = if space.withholds_from(peer) { 0 } else { limit.min(LISTED_ITEMS_MAX) };
         self.check_budget(step.now.monotonic, peer)?;
         self.charge(step.now.monotonic, peers, peer, limit * ITEM_COST)?;
         // An empty page ends the listing, and the reconciliation after it does not read these rows.
         let page = items_by_name(&step.transaction, space, after, limit as usize).unwrap_or_else(|error| {
-            step.note(Note::StoreFault { error });
+            step.note(LogEvent::StoreFault { error });
             Vec::new()
         });
-        Ok(Response::Ranges(vec![Some(RangeAnswer::Items(page))]))
+        Ok(Response::Ranges(vec![Some(RangeResponse::Items(page))]))
     }
 
     /// Answers a comparison with this node's state and the names of `items`.
@@ -123,7 +123,7 @@ impl Server {
         space: Option<&Space>,
         position: Position,
         items: &[ItemKey],
-    ) -> Result<Response, OverBudget> {
+    ) -> Result<Response, RateLimited> {
         peers.charge(now, peer, Usage::BytesServed(items.len() as u64 * ITEM_COST))?;
         Ok(space.map_or_else(not_admitted, |space| Response::Looked(describe_state(space, position, items))))
     }
@@ -149,7 +149,11 @@ impl Server {
     pub(crate) fn tick(&mut self, step: &mut Step<'_>, spaces: &Spaces, peers: &mut Peers) {
         let Some(fetch) = self.fetches.take() else { return };
         let response = self.fetch(step, spaces, peers, &fetch).unwrap_or_else(busy);
-        step.outputs.push(Output::Answer { peer: fetch.peer, id: fetch.id, body: encode_message(&response) });
+        step.outputs.push(Output::SendResponse {
+            peer: fetch.peer,
+            id: fetch.id,
+            body: encode_message(&response),
+        });
     }
 
     fn fetch(
@@ -158,23 +162,23 @@ impl Server {
         spaces: &Spaces,
         peers: &mut Peers,
         fetch: &Fetch,
-    ) -> Result<Response, OverBudget> {
+    ) -> Result<Response, RateLimited> {
         let now = step.now.monotonic;
         self.check_budget(now, fetch.peer)?;
         // The peer may have been removed while the fetch was queued.
         let Some(space) = spaces.shared_with(fetch.peer, fetch.space) else { return Ok(not_admitted()) };
         let wants = if space.withholds_from(fetch.peer) { &[] } else { &fetch.wants[..] };
-        let (chunk, faults) = deltas(step, space, wants, fetch.bytes_max, &self.screener);
-        faults.into_iter().for_each(|error| step.note(Note::StoreFault { error }));
+        let (chunk, faults) = deltas(step, space, wants, fetch.bytes_max, &self.validator);
+        faults.into_iter().for_each(|error| step.note(LogEvent::StoreFault { error }));
         self.charge(now, peers, fetch.peer, (chunk.bytes + chunk.oversized_bytes) as u64)?;
-        step.count(Counted::ServedBytes, chunk.bytes as u64);
+        step.count(Metric::ServedBytes, chunk.bytes as u64);
         Ok(Response::Deltas { incarnations: chunk.incarnations, deltas: chunk.deltas, more: chunk.more })
     }
 
     /// The cost of a request is known only after most of the work, so a peer over its budget is rejected up front.
-    pub(crate) fn check_budget(&self, now: Moment, peer: AuthorKey) -> Result<(), OverBudget> {
+    pub(crate) fn check_budget(&self, now: Moment, peer: AuthorKey) -> Result<(), RateLimited> {
         let from = self.served_from.get(&peer).copied().unwrap_or(now);
-        if now < from { Err(OverBudget { retry_after: from.since(now) }) } else { Ok(()) }
+        if now < from { Err(RateLimited { retry_after: from.since(now) }) } else { Ok(()) }
     }
 
     pub(crate) fn charge(
@@ -183,7 +187,7 @@ impl Server {
         peers: &mut Peers,
         peer: AuthorKey,
         bytes: u64,
-    ) -> Result<(), OverBudget> {
+    ) -> Result<(), RateLimited> {
         peers.charge(now, peer, Usage::BytesServed(bytes)).inspect_err(|over| {
             self.served_from.entry(peer).and_modify(|from| *from = now + over.retry_after);
         })
@@ -210,12 +214,12 @@ fn items_by_name(
 }
 
 /// Returns this node's position and fingerprints in a space, and the names of `items`.
-fn describe_state(space: &Space, position: Position, items: &[ItemKey]) -> Standing {
+fn describe_state(space: &Space, position: Position, items: &[ItemKey]) -> SyncStatus {
     let named = items.iter().take(COMPARED_ITEMS_MAX).map(|key| {
         let item = space.items.item(*key)?;
         Some(ItemName { document: item.document(), actor: item.actor })
     });
-    Standing {
+    SyncStatus {
         position,
         statements: space.charter.fingerprint(),
         items: space.items.fingerprint(),
@@ -236,13 +240,13 @@ pub(crate) fn store_failing_response() -> Vec<u8> {
     encode_message(&Response::Busy { retry_after_ms: FAULT_RETRY_MS })
 }
 
-pub(crate) fn busy(over: OverBudget) -> Response {
+pub(crate) fn busy(over: RateLimited) -> Response {
     Response::Busy { retry_after_ms: u32::try_from(over.retry_after.as_millis()).unwrap_or(u32::MAX) }
 }
 
 /// Returns a page of the statements that a holder of `tips` lacks, and its size in bytes.
 fn statements(space: &Space, tips: &[StatementId], after: u64) -> (Response, usize) {
-    let tips = tips.get(..STATEMENT_TIPS_TOLD_MAX).unwrap_or(tips);
+    let tips = tips.get(..STATEMENT_TIPS_SENT_MAX).unwrap_or(tips);
     let lacking = tips.iter().filter(|tip| space.charter.statement(**tip).is_none()).copied().collect();
     let mut statements = Vec::new();
     let mut bytes = 0;
@@ -259,6 +263,6 @@ fn statements(space: &Space, tips: &[StatementId], after: u64) -> (Response, usi
         statements.push(ByteVec::from(encoded));
     }
     // The requester reads only the last page's tips.
-    let tips = if more { Vec::new() } else { space.charter.told_tips() };
+    let tips = if more { Vec::new() } else { space.charter.advertised_tips() };
     (Response::Statements { statements, lacking, more, tips }, bytes)
 }

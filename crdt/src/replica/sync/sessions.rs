@@ -44,14 +44,14 @@ use crate::base::backoff::Backoff;
 use crate::base::id::{AuthorKey, DocumentName, SpaceId, StatementId};
 use crate::base::identity::Identity;
 use crate::base::jitter::between;
-use crate::base::limits::EXCHANGES_MAX;
+use crate::base::limits::SYNC_SESSIONS_MAX;
 use crate::base::time::Moment;
 use crate::charter::Label;
 use crate::history::ItemKey;
 use crate::protocol::sync::{OfferedItem, Reconciliation};
 use crate::replica::freshness::{Answer, Claimed};
 use crate::replica::interface::options::Options;
-use crate::replica::interface::output::Counted;
+use crate::replica::interface::output::Metric;
 use crate::replica::state::space::QuotaState;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
@@ -367,7 +367,7 @@ impl AntiEntropy {
         let running = self.peers.values().filter(|peer| peer.running).count();
         let strangers = self.peers.values().filter(|peer| peer.running && !peer.member).count();
         let joining = strangers > 0 && is_joining(spaces);
-        let free = running < EXCHANGES_MAX;
+        let free = running < SYNC_SESSIONS_MAX;
         move |peer| free && !peer.running && (peer.member || joining || strangers == 0) && peer.is_supported()
     }
 
@@ -533,7 +533,7 @@ impl<'a> Sessions<'a> {
             strangers += usize::from(*stranger);
             !stranger || joining || strangers == 1
         });
-        for (_, _, key) in due.into_iter().take(EXCHANGES_MAX.saturating_sub(running)) {
+        for (_, _, key) in due.into_iter().take(SYNC_SESSIONS_MAX.saturating_sub(running)) {
             let mut tasks: VecDeque<Task> = self.join_tasks(key).into();
             tasks.push_back(Task::Hello);
             if let Some(peer) = self.state.peers.get_mut(&key) {
@@ -542,7 +542,7 @@ impl<'a> Sessions<'a> {
                 // Fetches queued by an offer go first.
                 peer.tasks.append(&mut tasks);
             }
-            step.count(Counted::Exchanges, 1);
+            step.count(Metric::SyncSessions, 1);
             self.next_task(step, key)?;
         }
         Ok(())
@@ -559,7 +559,7 @@ impl<'a> Sessions<'a> {
                 && (peer.member || is_joining(self.context.spaces))
         };
         slice_expired
-            && self.state.peers.values().filter(|peer| peer.running).count() >= EXCHANGES_MAX
+            && self.state.peers.values().filter(|peer| peer.running).count() >= SYNC_SESSIONS_MAX
             && self.state.peers.values().any(waits)
     }
 

@@ -53,9 +53,9 @@ use crate::base::id::{AuthorKey, SpaceId};
 use crate::base::identity::Identity;
 use crate::base::limits::WAITERS_MAX;
 use crate::base::time::Moment;
-use crate::protocol::budget::REQUESTS;
 use crate::protocol::connect::ConnectPolicy;
-use crate::protocol::gossip::ScreenedAnswer;
+use crate::protocol::gossip::ValidatedResponse;
+use crate::protocol::rate_limit::REQUESTS;
 use crate::protocol::sync::confirm::{Ack, PushedAnswer, Signed};
 use crate::protocol::sync::{Request, Response};
 use crate::replica::documents::cache::Documents;
@@ -417,11 +417,11 @@ impl Waits {
         spaces: &mut Spaces,
         anti_entropy: &mut AntiEntropy,
         (peer, batch): (AuthorKey, &Batch),
-        answer: Option<ScreenedAnswer>,
+        answer: Option<ValidatedResponse>,
     ) -> bool {
         let flags = match &answer {
-            Some(ScreenedAnswer::Plain(Response::Confirmed(flags))) => Some(&flags[..]),
-            Some(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
+            Some(ValidatedResponse::Plain(Response::Confirmed(flags))) => Some(&flags[..]),
+            Some(ValidatedResponse::Plain(Response::Busy { retry_after_ms })) => {
                 let pause = Duration::from_millis((*retry_after_ms).into()).clamp(RETRY_DELAY.0, BUSY_MAX);
                 anti_entropy.delay_confirming(peer, now + pause);
                 None
@@ -437,7 +437,7 @@ impl Waits {
         context: &mut Context<'_>,
         peer: AuthorKey,
         request: u64,
-        answer: Option<ScreenedAnswer>,
+        answer: Option<ValidatedResponse>,
     ) {
         let mut parts = self.waiters.iter_mut().flat_map(Waiter::evidence_mut);
         let own = parts.find_map(|part| part.on_check_response(peer, request));

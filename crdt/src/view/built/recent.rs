@@ -7,7 +7,7 @@
 
 use super::BuiltView;
 use crate::base::limits::{BUILD_BYTES_MAX, CHECK_BYTES_MAX};
-use crate::document::{Document, Extent, Poison, PoisonReason, Snapshot, fits};
+use crate::document::{Document, Extent, RejectedChange, RejectionReason, Snapshot, fits};
 use crate::history::{Frontier, HistoryTotals, Source};
 use crate::store::retention::BlobId;
 use crate::store::{StoreError, cache};
@@ -68,7 +68,7 @@ impl Size {
 #[derive(Default)]
 pub(crate) struct Refreshed {
     /// The changes that could not be applied, which must be quarantined.
-    pub(crate) poison: Vec<Poison>,
+    pub(crate) poison: Vec<RejectedChange>,
     /// New snapshots for the replica to store, and obsolete ones for it to remove.
     pub(crate) offer: Option<SnapshotOffer>,
 }
@@ -253,7 +253,7 @@ impl BuiltView {
     fn whole(source: Source<'_>) -> Result<Option<(Self, Refreshed)>, StoreError> {
         let mut view = Self::empty();
         let poison = view.refresh(source.store, source.space, source.name)?;
-        let fits = poison.iter().all(|poison| poison.reason != PoisonReason::NoRoom);
+        let fits = poison.iter().all(|poison| poison.reason != RejectionReason::NoRoom);
         Ok(fits.then_some((view, Refreshed { poison, offer: None })))
     }
 

@@ -13,7 +13,7 @@ use crate::store::tables::{
     EvictedRecord, OVERDUE, QuarantineRecord, SpaceIndex, evicted_key, record, walk_prefix,
 };
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
-use crate::view::KeptOutWriter;
+use crate::view::QuarantinedWriter;
 
 /// The reason why a change is not shown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,7 +49,7 @@ pub(crate) struct Hidden {
     pub(crate) cause: Cause,
     pub(crate) row: QuarantineRecord,
     /// `None` while the change is in history, where its signature proves the author.
-    pub(crate) author: Option<KeptOutWriter>,
+    pub(crate) author: Option<QuarantinedWriter>,
     /// Present if it is overdue.
     pub(crate) edit: Option<OverdueRecord>,
 }
@@ -129,7 +129,7 @@ impl Hidden {
             change,
             cause: Cause::Evicted,
             row,
-            author: Some(KeptOutWriter { author, actor, seq, time_seconds }),
+            author: Some(QuarantinedWriter { author, actor, seq, time_seconds }),
             edit: None,
         }
     }
@@ -153,7 +153,7 @@ impl Hidden {
                 since: Some(since),
                 rules: None,
             },
-            author: Some(KeptOutWriter { author, actor: id.actor, seq: id.seq, time_seconds }),
+            author: Some(QuarantinedWriter { author, actor: id.actor, seq: id.seq, time_seconds }),
             edit: Some(edit),
         }
     }
@@ -161,7 +161,7 @@ impl Hidden {
 
 /// Stands for a corrupt row, which is left for `verify` to report.
 fn unreadable() -> QuarantineRecord {
-    QuarantineRecord::of_what_rests(None)
+    QuarantineRecord::of_descendant(None)
 }
 
 /// Reads the rows of the hidden changes that are in a document's history.

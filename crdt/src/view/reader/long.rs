@@ -5,7 +5,7 @@ use super::{ReadFault, Reader};
 use crate::base::id::{ChangeHash, DocumentName, SpaceId};
 use crate::base::limits::{DOCUMENT_BYTES_MAX, OP_COUNTER_MAX};
 use crate::base::time::WallTime;
-use crate::document::{Poison, live_percent_used, percent_used};
+use crate::document::{RejectedChange, live_percent_used, percent_used};
 use crate::history::{Frontier, Source, Stream, Summary};
 
 /// Below this share of the history limits, the live size is not looked up.
@@ -80,7 +80,7 @@ impl Reader {
         &self,
         space: SpaceId,
         name: &DocumentName,
-    ) -> Result<(ExportedHistory, Vec<Poison>), ReadFault> {
+    ) -> Result<(ExportedHistory, Vec<RejectedChange>), ReadFault> {
         let source = Source { store: self.store(), space: self.space(space)?.index, name };
         // The remaining changes of a pruned history do not load without its base.
         let is_pruned = source.outline()?.is_some();

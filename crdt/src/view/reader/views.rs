@@ -10,7 +10,7 @@ use super::{ReadFault, Reader, Shared};
 use crate::base::id::{DocumentName, SpaceId};
 use crate::base::limits::DOCUMENT_OBJECTS_ADVISED;
 use crate::base::locks::lock;
-use crate::document::Poison;
+use crate::document::RejectedChange;
 use crate::history::Source;
 use crate::store::StoreError;
 use crate::store::Table;
@@ -44,7 +44,7 @@ impl Reader {
         space: SpaceId,
         name: &DocumentName,
         look: impl FnOnce(&BuiltView, &DocumentRecord) -> T,
-    ) -> Result<(T, Vec<Poison>), ReadFault> {
+    ) -> Result<(T, Vec<RejectedChange>), ReadFault> {
         self.look(space, name, Reach::Before(0), look)
     }
 
@@ -60,7 +60,7 @@ impl Reader {
         name: &DocumentName,
         mut look: impl FnMut(&BuiltView, &DocumentRecord) -> T,
         suffices: impl Fn(&T) -> bool,
-    ) -> Result<(T, Vec<Poison>), ReadFault> {
+    ) -> Result<(T, Vec<RejectedChange>), ReadFault> {
         let mut reach = Reach::Present;
         loop {
             let ((output, trimmed), poison) = self.look(space, name, reach, |view, known| {
@@ -86,7 +86,7 @@ impl Reader {
         name: &DocumentName,
         reach: Reach,
         look: impl FnOnce(&BuiltView, &DocumentRecord) -> T,
-    ) -> Result<(T, Vec<Poison>), ReadFault> {
+    ) -> Result<(T, Vec<RejectedChange>), ReadFault> {
         let source = Source { store: self.store(), space: self.space(space)?.index, name };
         let key = (source.space, name.clone());
         let mut record = self.document(space, name)?;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use automerge::{Automerge, Change};
 use starling_crdt::base::id::ChangeHash;
-use starling_crdt::document::{Document, Json, PoisonReason};
+use starling_crdt::document::{Document, Json, RejectionReason};
 
 use super::choices::Choices;
 use crate::draws::Draws;
@@ -60,7 +60,7 @@ fn causal_shuffle(draws: &mut Draws, history: &[Known]) -> Vec<usize> {
     order
 }
 
-type Verdicts = BTreeMap<ChangeHash, PoisonReason>;
+type Verdicts = BTreeMap<ChangeHash, RejectionReason>;
 
 fn verdicts_of(document: &mut Document, changes: &[&[u8]]) -> Verdicts {
     document.apply(changes).into_iter().map(|poison| (poison.hash, poison.reason)).collect()

@@ -12,12 +12,12 @@ use std::sync::LazyLock;
 
 use starling_crdt::admin::verify::verify;
 use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId, StoreId};
-use starling_crdt::base::identity::{Identity, remembering};
+use starling_crdt::base::identity::{Identity, with_signature_cache};
 use starling_crdt::base::seal::EpochKey;
 use starling_crdt::base::time::{Moment, Now, WallTime};
 use starling_crdt::charter::Label;
-use starling_crdt::document::PoisonReason;
-use starling_crdt::protocol::gossip::ScreenedFrame;
+use starling_crdt::document::RejectionReason;
+use starling_crdt::protocol::gossip::ValidatedFrame;
 use starling_crdt::protocol::sync::{Response, decode_message};
 use starling_crdt::replica::{Input, Options, Output, Replica, Reply, WriteOutcome, Written};
 use starling_crdt::store::tables::{FORKED, NOT_REISSUED, QuarantineRecord, REISSUED, record};
@@ -93,7 +93,7 @@ struct Life<'b> {
 /// Runs the events in the input. The first byte selects the final checks, each of which costs as much as the run.
 pub fn replica(bytes: &[u8]) {
     // Cache signature checks: verifying the history repeatedly would dominate the run time.
-    remembering(|| live(bytes));
+    with_signature_cache(|| live(bytes));
 }
 
 fn live(bytes: &[u8]) {
@@ -156,16 +156,16 @@ impl<'b> Life<'b> {
 
     fn effect(&mut self, effect: Output) {
         match effect {
-            Output::Ask { id, body, .. } => {
+            Output::SendRequest { id, body, .. } => {
                 decode_request(&self.replica, self.rogue.key(), id, &body);
                 self.asked.push(id);
             }
-            Output::Answer { body, .. } => {
+            Output::SendResponse { body, .. } => {
                 decode_message::<Response>(&body).expect("a replica's answer is readable");
             }
             Output::Publish { topic, payload, .. } => {
-                let (_, frame) = self.replica.screener().screen_gossip(topic, &payload);
-                assert!(!matches!(frame, ScreenedFrame::Refused(_)), "its own gossip is refused: {frame:?}");
+                let (_, frame) = self.replica.validator().validate_gossip(topic, &payload);
+                assert!(!matches!(frame, ValidatedFrame::Refused(_)), "its own gossip is refused: {frame:?}");
                 self.payloads.push(payload);
             }
             Output::Reply { ticket, reply } => {
@@ -240,8 +240,8 @@ impl<'b> Life<'b> {
 
 /// Decodes a replica's request or notice.
 fn decode_request<S: Store>(receiver: &Replica<S>, peer: AuthorKey, id: u64, body: &[u8]) -> Input {
-    let event = Input::asked(&receiver.screener(), peer, id, body);
-    assert!(!matches!(event, Input::Asked { request: Err(_), .. }), "a replica's question is unreadable");
+    let event = Input::request(&receiver.validator(), peer, id, body);
+    assert!(!matches!(event, Input::Request { request: Err(_), .. }), "a replica's question is unreadable");
     event
 }
 
@@ -258,7 +258,7 @@ fn shown<S: Store>(replica: &Replica<S>) -> Shown {
                 (view.document().is_deleted(None), view.document().heads(), json)
             })
             .expect("memory");
-        assert!(poison.iter().all(|poison| poison.reason != PoisonReason::Crash), "{poison:?}");
+        assert!(poison.iter().all(|poison| poison.reason != RejectionReason::Crash), "{poison:?}");
         // A document with only invalid changes does not exist, even before they have been quarantined.
         if !read.1.is_empty() {
             shown.insert(name.as_str().to_owned(), read);

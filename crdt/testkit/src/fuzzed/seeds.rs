@@ -13,7 +13,7 @@ use starling_crdt::charter::{
 use starling_crdt::document::{Commit, Document, Edit, Json, Patch, Pointer};
 use starling_crdt::history::proof::ForkProof;
 use starling_crdt::protocol::gossip::Frame;
-use starling_crdt::protocol::membership::{Beacon, Facts, Lost};
+use starling_crdt::protocol::membership::{Heartbeat, LossReport, NodeFacts};
 use starling_crdt::protocol::sync::{Request, Response, decode_message, encode_message};
 use starling_crdt::store::{Table, tables::walk_prefix};
 
@@ -148,7 +148,7 @@ fn statements() -> Vec<Vec<u8>> {
 
 fn heartbeat() -> Frame {
     let label = Label::new("fuzzed").expect("a label");
-    let facts = Facts {
+    let facts = NodeFacts {
         name: label.clone(),
         version: label,
         addresses: vec!["/ip4/10.0.0.2/tcp/4710".parse().expect("an address")],
@@ -158,18 +158,18 @@ fn heartbeat() -> Frame {
         change_count: 4,
         commit: 5,
     };
-    let heartbeat = Beacon {
+    let heartbeat = Heartbeat {
         space: super::SPACE,
         author: messages::author(1).key(),
         counter: 6,
         facts,
         period_ms: 5_000,
         leaving: false,
-        lost: vec![Lost { author: messages::author(2).key(), counter: 7 }],
+        lost: vec![LossReport { author: messages::author(2).key(), counter: 7 }],
         time: WallTime(8),
         signature: Signature([0; 64]),
     };
-    Frame::Beacon(heartbeat.to_bytes().into())
+    Frame::Heartbeat(heartbeat.to_bytes().into())
 }
 
 fn frames() -> Vec<Frame> {

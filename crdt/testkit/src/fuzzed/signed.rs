@@ -4,16 +4,16 @@ use minicbor::bytes::ByteVec;
 use starling_crdt::base::codec::{Signable, decode, encode};
 use starling_crdt::base::id::{Actor, DocumentName};
 use starling_crdt::base::identity::Signature;
-use starling_crdt::base::limits::{BEACON_BYTES_MAX, SEQUENCE_MAX};
+use starling_crdt::base::limits::{HEARTBEAT_BYTES_MAX, SEQUENCE_MAX};
 use starling_crdt::base::seal::seal;
 use starling_crdt::charter::{Statement, StatementBody};
 use starling_crdt::history::chunk::ChangeChunk;
 use starling_crdt::history::delta::{Announcement, Delta};
-use starling_crdt::protocol::gossip::{Frame, ScreenedAnnouncement, ScreenedAnswer, ScreenedFrame};
-use starling_crdt::protocol::membership::{Beacon, VerifiedBeacon};
+use starling_crdt::protocol::gossip::{Frame, ValidatedAnnouncement, ValidatedFrame, ValidatedResponse};
+use starling_crdt::protocol::membership::{Heartbeat, VerifiedHeartbeat};
 use starling_crdt::protocol::sync::{Response, encode_message};
 
-use super::{CERTIFICATE, SCREENER, SPACE, author, epoch};
+use super::{CERTIFICATE, SPACE, VALIDATOR, author, epoch};
 
 /// Signs the fields that a delta's signature covers.
 fn signature(document: &DocumentName, actor: Actor, seq: u64, hash: &[u8; 32]) -> Signature {
@@ -37,9 +37,9 @@ pub fn delta_of(changes: Vec<Vec<u8>>) -> Option<Delta> {
     Some(Delta { space: SPACE, document, actor, first_seq, changes, signature })
 }
 
-fn screened(frame: &Frame) -> ScreenedFrame {
-    let (screener, topic) = &*SCREENER;
-    screener.screen_gossip(*topic, &frame.seal(&epoch())).1
+fn validated(frame: &Frame) -> ValidatedFrame {
+    let (validator, topic) = &*VALIDATOR;
+    validator.validate_gossip(*topic, &frame.seal(&epoch())).1
 }
 
 /// Signs the frame's contents and asserts that validation does not reject the signature.
@@ -48,7 +48,7 @@ pub fn frame(frame: Frame) {
         Frame::Delta { delta: found, .. } => {
             let changes = found.changes.into_iter().map(Vec::from).collect();
             let Some(delta) = delta_of(changes) else { return };
-            screened(&Frame::Delta { incarnation: None, delta });
+            validated(&Frame::Delta { incarnation: None, delta });
         }
         Frame::Announcement { announcement: found, .. } => {
             let actor = CERTIFICATE.actor();
@@ -56,25 +56,25 @@ pub fn frame(frame: Frame) {
             let announcement = Announcement { actor, signature, ..found };
             let seq = announcement.seq;
             let incarnation = Some(CERTIFICATE.certificate().clone());
-            let verdict = screened(&Frame::Announcement { incarnation, announcement });
-            let passes = matches!(verdict, ScreenedFrame::Announcement(ScreenedAnnouncement::Verified(..)));
+            let verdict = validated(&Frame::Announcement { incarnation, announcement });
+            let passes = matches!(verdict, ValidatedFrame::Announcement(ValidatedAnnouncement::Verified(..)));
             assert_eq!(passes, (1..=SEQUENCE_MAX).contains(&seq), "{verdict:?}");
         }
         Frame::Statement(bytes) => {
             let Ok(Statement { tips, time, body, .. }) = Statement::from_bytes(&bytes) else { return };
             let joins = matches!(body, StatementBody::Join(_));
             let signed = Statement::sign(&author(), SPACE, tips, time, body);
-            let verdict = screened(&Frame::Statement(signed.to_bytes().into()));
-            assert!(joins || matches!(verdict, ScreenedFrame::Statement(_)), "{verdict:?}");
+            let verdict = validated(&Frame::Statement(signed.to_bytes().into()));
+            assert!(joins || matches!(verdict, ValidatedFrame::Statement(_)), "{verdict:?}");
         }
-        Frame::Beacon(bytes) => {
-            let Ok(found) = Beacon::from_bytes(&bytes) else { return };
-            let signed = VerifiedBeacon::sign(Beacon { space: SPACE, ..found }, &author()).to_bytes();
-            let fits = signed.len() <= BEACON_BYTES_MAX;
-            let verdict = screened(&Frame::Beacon(signed.into()));
-            assert!(!fits || matches!(verdict, ScreenedFrame::Beacon(_)), "{verdict:?}");
+        Frame::Heartbeat(bytes) => {
+            let Ok(found) = Heartbeat::from_bytes(&bytes) else { return };
+            let signed = VerifiedHeartbeat::sign(Heartbeat { space: SPACE, ..found }, &author()).to_bytes();
+            let fits = signed.len() <= HEARTBEAT_BYTES_MAX;
+            let verdict = validated(&Frame::Heartbeat(signed.into()));
+            assert!(!fits || matches!(verdict, ValidatedFrame::Heartbeat(_)), "{verdict:?}");
         }
-        // These are screened as they are, and `entry` signs an entry.
+        // These are validated as they are, and `entry` signs an entry.
         Frame::Deltas(..) | Frame::Confirmed(_) | Frame::Entry(_) | Frame::ConfirmRequest(_) => {}
     }
 }
@@ -84,8 +84,8 @@ pub fn entry(bytes: &[u8]) {
     let Ok((24, [[_, body, _]])) = decode::<(u8, [[ByteVec; 3]; 1])>(bytes, "entry") else { return };
     let signable = Signable::new("starling/entry").bytes(&SPACE.0).bytes(&author().key().0).bytes(&body);
     let frame = encode(&(24, [(author().key(), body, author().sign(&signable))]));
-    let (screener, topic) = &*SCREENER;
-    screener.screen_gossip(*topic, &seal(&epoch(), &frame));
+    let (validator, topic) = &*VALIDATOR;
+    validator.validate_gossip(*topic, &seal(&epoch(), &frame));
 }
 
 /// Signs the deltas of a response and asserts that each gets its own verdict.
@@ -100,8 +100,8 @@ pub fn answer(response: Response) {
         .collect();
     let count = signed.len();
     let response = Response::Deltas { incarnations, deltas: signed, more };
-    match SCREENER.0.screen_answer(&encode_message(&response)) {
-        ScreenedAnswer::Deltas { deltas, .. } => assert_eq!(deltas.len(), count),
+    match VALIDATOR.0.validate_response(&encode_message(&response)) {
+        ValidatedResponse::Deltas { deltas, .. } => assert_eq!(deltas.len(), count),
         other => panic!("{other:?}"),
     }
 }

@@ -7,7 +7,7 @@ use starling_crdt::base::id::{DocumentName, SpaceId};
 use starling_crdt::charter::RetentionPolicy;
 use starling_crdt::charter::{Charter, Grant, Role};
 use starling_crdt::replica::{LocalRequest, Recovery, Reply, RetentionStatus};
-use starling_crdt::view::KeptOut;
+use starling_crdt::view::QuarantinedChange;
 
 use super::Mesh;
 
@@ -121,8 +121,9 @@ impl Mesh {
         self.request(index, LocalRequest::ReadmitForced { space, document, changes }).unwrap();
     }
 
-    pub fn quarantined(&self, index: usize, space: SpaceId, name: &str) -> Vec<KeptOut> {
-        let found = self.nodes[index].reader.kept_out(space, Some(&DocumentName::new(name).unwrap()), None);
+    pub fn quarantined(&self, index: usize, space: SpaceId, name: &str) -> Vec<QuarantinedChange> {
+        let found =
+            self.nodes[index].reader.quarantined(space, Some(&DocumentName::new(name).unwrap()), None);
         found.unwrap().map_or_else(Vec::new, |found| found.changes)
     }
 

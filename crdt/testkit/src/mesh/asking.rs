@@ -34,13 +34,13 @@ impl Mesh {
 
     /// Delivers a peer's request to a node, validated as in the shell.
     pub fn ask_node(&mut self, to: usize, peer: AuthorKey, id: u64, request: Request) -> Vec<String> {
-        let request = Ok(self.nodes[to].replica.screener().screen(request));
-        self.give(to, Input::Asked { peer, id, request })
+        let request = Ok(self.nodes[to].replica.validator().validate(request));
+        self.give(to, Input::Request { peer, id, request })
     }
 
     /// Hands a node a gossip payload from `from`; it spreads further if the node accepts it.
     pub fn gossip(&mut self, to: usize, from: AuthorKey, topic: Topic, payload: &[u8]) -> Vec<String> {
-        let (space, frame) = self.nodes[to].replica.screener().screen_gossip(topic, payload);
+        let (space, frame) = self.nodes[to].replica.validator().validate_gossip(topic, payload);
         self.sequence += 1;
         let token = MessageToken(self.sequence);
         self.held.insert((to, token.0), (topic, payload.to_vec(), usize::MAX));
@@ -65,7 +65,7 @@ impl Mesh {
     /// Hands a node gossip payloads in one step, as if from `from`.
     pub fn gossip_batch(&mut self, to: usize, from: AuthorKey, payloads: &[(Topic, Vec<u8>)]) {
         for (topic, payload) in payloads {
-            let (space, frame) = self.nodes[to].replica.screener().screen_gossip(*topic, payload);
+            let (space, frame) = self.nodes[to].replica.validator().validate_gossip(*topic, payload);
             self.sequence += 1;
             let token = MessageToken(self.sequence);
             self.nodes[to].inbox.push(Input::Gossip { from, token, space, frame });

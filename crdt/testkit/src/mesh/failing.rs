@@ -93,7 +93,7 @@ impl Store for Failing {
                 self.inner.commit(&std::mem::take(&mut *self.hidden.lock().unwrap()))?;
                 self.inner.commit(batch)
             }
-            How::Full if batch.makes_room() => self.inner.commit(batch),
+            How::Full if batch.frees_space() => self.inner.commit(batch),
             How::Keeps => {
                 self.inner.commit(batch)?;
                 Err(StoreError::Io("the sync failed".into()))

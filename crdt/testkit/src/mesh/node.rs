@@ -106,7 +106,7 @@ impl Node {
         let key = identity.key();
         let replica = Replica::open(store.clone(), identity, options, random, nonces, now(at)).unwrap();
         let topics = replica
-            .standing_outputs()
+            .startup_outputs()
             .into_iter()
             .filter_map(|effect| match effect {
                 Output::Subscribe(topic) => Some(topic),

@@ -207,6 +207,6 @@ fn a_wait_and_a_stop_do_not_wait_for_the_pause() {
     burst(&mut mesh, space);
     mesh.announce_leave(0);
     assert!(
-        matches!(&frames(&mut mesh)[..], [Frame::Deltas(_, deltas, _), Frame::Beacon(_)] if deltas.len() == 4)
+        matches!(&frames(&mut mesh)[..], [Frame::Deltas(_, deltas, _), Frame::Heartbeat(_)] if deltas.len() == 4)
     );
 }

@@ -109,8 +109,7 @@ impl<'client> Watch<'client> {
 
     /// Sets the reconnection timeout of [`Watch::next`]. With zero it tries once, which suits a caller that reports the
     /// outage and calls [`Watch::reconnect`] on its own schedule.
-    #[doc(alias = "set_reconnect_timeout")]
-    pub const fn set_patience(&mut self, reconnect_timeout: Duration) {
+    pub const fn set_reconnect_timeout(&mut self, reconnect_timeout: Duration) {
         self.reconnect_timeout = reconnect_timeout;
     }
 

@@ -118,7 +118,7 @@ impl<'client> Feed<'client> {
     async fn watch(&self, query: FeedQuery) -> Result<Watch<'client>, ClientError> {
         let mut watch = self.client.follow(&self.space, query).await?;
         // Disable the client's own retries, so that a disconnect is reported immediately.
-        watch.set_patience(Duration::ZERO);
+        watch.set_reconnect_timeout(Duration::ZERO);
         Ok(watch)
     }
 

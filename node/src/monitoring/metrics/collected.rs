@@ -31,7 +31,7 @@ impl fmt::Debug for NetworkEvents {
 
 impl Collector for NetworkEvents {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let meaning = table::meaning(NETWORK_EVENTS);
+        let meaning = table::help(NETWORK_EVENTS);
         let mut family = encoder.encode_descriptor(NETWORK_EVENTS, meaning, None, MetricType::Counter)?;
         for (event, count) in (self.0)() {
             ConstCounter::new(count).encode(family.encode_family(&[("event", event)])?)?;

@@ -11,7 +11,7 @@ use prometheus_client::metrics::{family::Family, gauge::Gauge};
 use starling_api::{fleet::Host, member::MemberState};
 use starling_crdt::base::locks::lock;
 use starling_crdt::protocol::membership::State;
-use starling_crdt::replica::{LastWord, MemberReport, RetentionStatus};
+use starling_crdt::replica::{LastHeartbeat, MemberReport, RetentionStatus};
 
 use super::{Kind, Metrics, gauge};
 
@@ -65,7 +65,7 @@ impl Metrics {
             let count = others.iter().filter(|member| member.state == state).count();
             self.0.members.get_or_create(&[("state", label)]).set(gauge(count as u64));
         }
-        let largest = |lag: fn(&LastWord) -> u64| {
+        let largest = |lag: fn(&LastHeartbeat) -> u64| {
             let alive = others.iter().filter(|member| member.state == Some(State::Alive));
             let heartbeats = alive.filter_map(|member| member.last_word.as_ref());
             gauge(heartbeats.filter(|heartbeat| !heartbeat.in_sync).map(lag).max().unwrap_or(0))

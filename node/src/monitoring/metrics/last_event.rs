@@ -46,15 +46,13 @@ impl Metrics {
     }
 
     /// Records a duplicate identity: a second process with a connected peer's key is dialling from `address`.
-    #[doc(alias = "duplicate_identity")]
-    pub fn doubled(&self, peer: AuthorKey, address: &str) {
+    pub fn duplicate_identity(&self, peer: AuthorKey, address: &str) {
         self.0.doubled.record((peer, address.to_owned()));
     }
 
     /// The age, peer and address of the last duplicate identity, if any.
-    #[doc(alias = "duplicate_identity")]
     #[must_use]
-    pub fn last_doubled(&self) -> Option<(Duration, (AuthorKey, String))> {
+    pub fn last_duplicate_identity(&self) -> Option<(Duration, (AuthorKey, String))> {
         self.0.doubled.last()
     }
 

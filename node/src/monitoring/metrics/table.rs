@@ -27,9 +27,8 @@ impl Kind {
 }
 
 /// The description of one metric.
-#[doc(alias = "Metric")]
 #[derive(Clone, Copy, Debug)]
-pub struct Figure {
+pub struct MetricDescription {
     /// The name, without the suffix that its type adds.
     pub name: &'static str,
     /// The metric type.
@@ -47,9 +46,8 @@ pub struct Figure {
 macro_rules! metric_table {
     ($( $name:literal $kind:ident $unit:literal [$($label:literal),*] $meaning:literal, $worry:literal; )+) => {
         /// All metrics, in documentation order.
-        #[doc(alias = "METRICS")]
-        pub const FIGURES: &[Figure] = &[
-            $( Figure {
+        pub const METRICS: &[MetricDescription] = &[
+            $( MetricDescription {
                 name: $name,
                 kind: Kind::$kind,
                 unit: $unit,
@@ -109,7 +107,7 @@ metric_table! {
         "-";
     "starling_screening_panics" Counter "messages" []
         "Messages dropped after an internal error in validation",
-        "above 0: report a bug with the log event `screening_panicked`";
+        "above 0: report a bug with the log event `validation_panicked`";
     "starling_exchange_bytes" Counter "bytes" ["direction"]
         "Anti-entropy traffic",
         "rising quickly without writes: two nodes are not converging";
@@ -221,10 +219,9 @@ metric_table! {
 ///
 /// # Panics
 /// If no metric has this name. Such a bug shows at every start.
-#[doc(alias = "help")]
 #[must_use]
-pub fn meaning(name: &str) -> &'static str {
-    let metric = FIGURES.iter().find(|metric| metric.name.strip_prefix("starling_") == Some(name));
+pub fn help(name: &str) -> &'static str {
+    let metric = METRICS.iter().find(|metric| metric.name.strip_prefix("starling_") == Some(name));
     metric.expect("every figure that is registered stands in the table").meaning
 }
 
@@ -240,7 +237,7 @@ pub fn reference() -> String {
          | metric | type and labels | meaning | investigate when |\n\
          | --- | --- | --- | --- |\n",
     );
-    for Figure { name, kind, labels, meaning, worry, .. } in FIGURES {
+    for MetricDescription { name, kind, labels, meaning, worry, .. } in METRICS {
         let shape = [&[kind.name()], *labels].concat().join(", ");
         writeln!(text, "| `{name}` | {shape} | {meaning} | {worry} |")
             .expect("writing to a string does not fail");

@@ -14,15 +14,15 @@ fn updated_metrics_are_rendered() {
     metrics.orphans_dropped(1);
     metrics.forks(1);
     metrics.quarantined(2);
-    metrics.exchanges(8);
-    metrics.screening_panicked();
-    metrics.exchange_bytes(Traffic::In, 100);
-    metrics.exchange_bytes(Traffic::Out, 7);
+    metrics.sync_sessions(8);
+    metrics.validation_panicked();
+    metrics.sync_bytes(Traffic::In, 100);
+    metrics.sync_bytes(Traffic::Out, 7);
     metrics.gossip_message(Traffic::Out);
     metrics.peers_connected(5);
     metrics.held(10, 20);
     metrics.inbox_depth(6);
-    metrics.store_room(7, Some(8));
+    metrics.store_space(7, Some(8));
     metrics.http_request("/v1/status", 200);
     metrics.warning("no-peers", 1);
     metrics.warning("no-room", 0);
@@ -31,7 +31,7 @@ fn updated_metrics_are_rendered() {
     assert!(metrics.store_fault_age().is_some());
     metrics.watch_behind();
     metrics.built(Built { bytes: 9, dropped: 3, again: 2 });
-    assert!(metrics.documents_short().is_none() && metrics.last_busy().is_none());
+    assert!(metrics.cache_thrashing().is_none() && metrics.last_busy().is_none());
     metrics.busy("64 batches are running already");
     assert_eq!(metrics.last_busy().map(|(_, bound)| bound), Some("64 batches are running already".into()));
     assert!(metrics.last_watch_behind().is_some() && metrics.last_slow_peer().is_none());
@@ -94,7 +94,7 @@ fn the_table_lists_exactly_the_registered_metrics() {
     metrics.inputs("request", 1);
     metrics.delta_refused("sequence");
     metrics.offence("garbage");
-    metrics.exchange_bytes(Traffic::In, 1);
+    metrics.sync_bytes(Traffic::In, 1);
     metrics.gossip_message(Traffic::In);
     metrics.http_request("/v1/status", 200);
     metrics.warning("no-peers", 0);
@@ -103,7 +103,7 @@ fn the_table_lists_exactly_the_registered_metrics() {
     metrics.silent_hosts(&[host("shop", 0)], true);
     metrics.retention(&[]);
     // The network (`network/counters.rs`) and libp2p register their own metrics.
-    let own = table::FIGURES.iter().filter(|metric| metric.name.starts_with("starling_"));
+    let own = table::METRICS.iter().filter(|metric| metric.name.starts_with("starling_"));
     let own = own.filter(|metric| metric.name != "starling_network_events");
     let listed = own.map(|metric| (metric.name.to_owned(), metric.kind.name().to_owned()));
     assert_eq!(families(&metrics.render()), listed.collect());

@@ -12,7 +12,7 @@ use starling_crdt::base::id::AuthorKey;
 use starling_crdt::base::limits::CONNECTIONS_MAX;
 use tokio::time::Instant;
 
-use crate::network::liveness::Patience;
+use crate::network::liveness::Timeouts;
 
 /// Minimum number of occurrences. A single glitch can affect two dials.
 const OCCURRENCES_MIN: u32 = 3;
@@ -37,7 +37,7 @@ struct Episode {
 
 impl PersistenceTracker {
     /// Creates an empty tracker. A condition is persistent after twice the connection timeout.
-    pub(crate) fn new(timeouts: Patience) -> Self {
+    pub(crate) fn new(timeouts: Timeouts) -> Self {
         Self { time_min: 2 * timeouts.silence_max, episodes: BTreeMap::new() }
     }
 
@@ -70,7 +70,7 @@ mod tests {
         let at = |seconds| start + Duration::from_secs(seconds);
         let ship = AuthorKey([1; 32]);
         let dock = AuthorKey([2; 32]);
-        let mut refused = PersistenceTracker::new(Patience::SHORT);
+        let mut refused = PersistenceTracker::new(Timeouts::SHORT);
         assert_eq!(
             [0, 4, 8, 9].map(|seconds| refused.record(ship, at(seconds))),
             [false, false, false, true]

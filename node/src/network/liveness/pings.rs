@@ -14,7 +14,7 @@ use libp2p::swarm::{
 };
 use libp2p::{Multiaddr, PeerId, StreamProtocol, ping};
 
-use crate::network::Patience;
+use crate::network::Timeouts;
 
 /// Announced by a metered node in identify. No stream uses it.
 pub(crate) const METERED_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/metered/0");
@@ -28,13 +28,13 @@ pub(crate) struct Pings {
 }
 
 impl Pings {
-    pub(crate) fn new(timeouts: Patience) -> Self {
-        let behaviour = |timeouts: Patience| {
+    pub(crate) fn new(timeouts: Timeouts) -> Self {
+        let behaviour = |timeouts: Timeouts| {
             ping::Behaviour::new(
                 ping::Config::new().with_interval(timeouts.ping_period).with_timeout(timeouts.silence_max),
             )
         };
-        Self { usual: behaviour(timeouts), slow: behaviour(Patience::TOWARDS_METERED) }
+        Self { usual: behaviour(timeouts), slow: behaviour(Timeouts::TOWARDS_METERED) }
     }
 }
 

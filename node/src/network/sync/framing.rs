@@ -15,12 +15,12 @@ use flate2::write::DeflateEncoder;
 use futures::prelude::*;
 use libp2p::StreamProtocol;
 use libp2p::request_response::Codec;
-use starling_crdt::base::limits::EXCHANGE_FRAME_BYTES_MAX;
+use starling_crdt::base::limits::SYNC_FRAME_BYTES_MAX;
 
 use crate::network::limits::{REQUEST_BYTES_MAX, REQUEST_BYTES_PER_CONNECTION_MAX, RESPONSE_BYTES_MAX};
 
 /// The protocol name of sync streams.
-pub(crate) const EXCHANGE_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/exchange/0");
+pub(crate) const SYNC_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/exchange/0");
 
 /// Announced by a node that reads compressed frames. Offering it for each stream would cost a round trip.
 pub(crate) const DEFLATE_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/deflate/0");
@@ -165,7 +165,7 @@ where
     io.read_exact(&mut length).await?;
     let header = u32::from_be_bytes(length);
     let length = (header & !COMPRESSED_FLAG) as usize;
-    if length > EXCHANGE_FRAME_BYTES_MAX {
+    if length > SYNC_FRAME_BYTES_MAX {
         return Ok(Frame::Oversized(header as usize));
     }
     let mut reservation = Reservation::of(budget);
@@ -194,7 +194,7 @@ fn decompress(compressed: &[u8], budget: &Budget) -> io::Result<Frame> {
     loop {
         match decoder.by_ref().take(READ_STEP_BYTES as u64).read_to_end(&mut body)? {
             0 => return Ok(Frame::Whole(body, reservation)),
-            _ if body.len() > EXCHANGE_FRAME_BYTES_MAX => return Ok(Frame::Oversized(body.len())),
+            _ if body.len() > SYNC_FRAME_BYTES_MAX => return Ok(Frame::Oversized(body.len())),
             step if !reservation.grow(step) => return Ok(Frame::OverBudget),
             _ => {}
         }
@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn frames_of_every_size_round_trip() {
-        let sizes = [0, 1, SINGLE_WRITE_BYTES_MAX, SINGLE_WRITE_BYTES_MAX + 1, EXCHANGE_FRAME_BYTES_MAX];
+        let sizes = [0, 1, SINGLE_WRITE_BYTES_MAX, SINGLE_WRITE_BYTES_MAX + 1, SYNC_FRAME_BYTES_MAX];
         for size in sizes {
             let body: Vec<u8> = (0..size).map(|n| n as u8).collect();
             let frame = read(&sent(body.clone()), REQUEST_BYTES_MAX).expect("whole");
@@ -293,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_frame_over_the_limit_is_reported_by_its_length_alone() {
-        let announced = EXCHANGE_FRAME_BYTES_MAX + 1;
+        let announced = SYNC_FRAME_BYTES_MAX + 1;
         let wire = u32::try_from(announced).expect("fits").to_be_bytes();
         let frame = read(&wire, REQUEST_BYTES_MAX).expect("reported");
         assert!(matches!(frame, Frame::Oversized(bytes) if bytes == announced));
@@ -307,12 +307,12 @@ mod tests {
                 .expect("a Vec takes every byte");
             wire
         };
-        let largest = compressed(EXCHANGE_FRAME_BYTES_MAX);
-        assert!(largest.len() < EXCHANGE_FRAME_BYTES_MAX / 50);
+        let largest = compressed(SYNC_FRAME_BYTES_MAX);
+        assert!(largest.len() < SYNC_FRAME_BYTES_MAX / 50);
         let whole = read(&largest, REQUEST_BYTES_MAX).expect("whole");
-        assert!(matches!(whole, Frame::Whole(body, _) if body == vec![7; EXCHANGE_FRAME_BYTES_MAX]));
-        assert!(matches!(read(&largest, EXCHANGE_FRAME_BYTES_MAX / 2), Ok(Frame::OverBudget)));
-        let bomb = compressed(2 * EXCHANGE_FRAME_BYTES_MAX);
+        assert!(matches!(whole, Frame::Whole(body, _) if body == vec![7; SYNC_FRAME_BYTES_MAX]));
+        assert!(matches!(read(&largest, SYNC_FRAME_BYTES_MAX / 2), Ok(Frame::OverBudget)));
+        let bomb = compressed(2 * SYNC_FRAME_BYTES_MAX);
         assert!(matches!(read(&bomb, REQUEST_BYTES_MAX), Ok(Frame::Oversized(_))));
         assert_eq!(compressed(COMPRESSED_BYTES_MIN - 1), sent(vec![7; COMPRESSED_BYTES_MIN - 1]));
     }
@@ -350,7 +350,7 @@ mod tests {
     fn a_stalled_frame_holds_budget_in_proportion_to_bytes_received() {
         let budget = Budget::new(REQUEST_BYTES_MAX);
         for arrived in [0, 1, UNCHARGED_BYTES, 10_000, 1_000_000] {
-            let mut wire = sent(vec![7; EXCHANGE_FRAME_BYTES_MAX]);
+            let mut wire = sent(vec![7; SYNC_FRAME_BYTES_MAX]);
             wire.truncate(4 + arrived);
             let begun: io::Result<Vec<u8>> = Ok(wire);
             let mut io = stream::iter([begun]).chain(stream::pending()).into_async_read();
@@ -367,7 +367,7 @@ mod tests {
         let behaviour = FrameCodec::default();
         let one = behaviour.clone();
         let two = behaviour.clone();
-        let wire = sent(vec![7; EXCHANGE_FRAME_BYTES_MAX]);
+        let wire = sent(vec![7; SYNC_FRAME_BYTES_MAX]);
         let read = |connection: &FrameCodec| {
             let stream = connection.clone();
             block_on(read_frame(&stream.requests, &mut &wire[..])).expect("read")

@@ -24,7 +24,7 @@ use crate::network::event::{DialFailure, Discovery, Event, Offence};
 use crate::network::limits::{DISCOVERED_ADDRESSES_MAX, FOREIGN_TEXT_MAX};
 use crate::network::liveness::pings::METERED_PROTOCOL;
 use crate::network::sync::framing::DEFLATE_PROTOCOL;
-use crate::network::{Patience, address, peer_id};
+use crate::network::{Timeouts, address, peer_id};
 
 /// The side that closed a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -309,7 +309,7 @@ impl SwarmTask {
             }
         }
         if info.protocols.contains(&METERED_PROTOCOL) {
-            self.liveness.set_timeouts(connection, Patience::TOWARDS_METERED);
+            self.liveness.set_timeouts(connection, Timeouts::TOWARDS_METERED);
         }
         self.dials.fallbacks.on_announced(peer, &info.listen_addrs);
         if info.protocols.contains(&relay::HOP_PROTOCOL_NAME) {

@@ -6,7 +6,7 @@ use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{Config, ConnectionId, SwarmEvent};
 use libp2p::{Multiaddr, Swarm};
 use starling_crdt::base::id::{AuthorKey, Topic};
-use starling_crdt::base::limits::EXCHANGE_FRAME_BYTES_MAX;
+use starling_crdt::base::limits::SYNC_FRAME_BYTES_MAX;
 use starling_crdt::protocol::gossip::router::Packet;
 
 use super::node::{Node, RUNTIME, TCP, config};
@@ -54,7 +54,7 @@ fn connect_raw(mut swarm: Swarm<Raw>, node: &mut Node, ask: Vec<u8>, answer: Vec
 }
 
 fn oversized() -> (usize, Vec<u8>) {
-    let bytes = EXCHANGE_FRAME_BYTES_MAX + 1;
+    let bytes = SYNC_FRAME_BYTES_MAX + 1;
     (bytes, u32::try_from(bytes).expect("fits").to_be_bytes().to_vec())
 }
 

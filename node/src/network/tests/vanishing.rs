@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::node::{Node, TCP, config};
-use crate::network::{Command, Event, Patience};
+use crate::network::{Command, Event, Timeouts};
 
 /// A TCP proxy to `port` that can drop all traffic while keeping its sockets open, like a host that lost power.
 struct Relay {
@@ -69,8 +69,8 @@ fn a_dead_connection_ends_long_before_its_timeout_when_the_peer_returns() {
         let node = |seed| {
             let mut settings = config(seed, &[TCP]);
             settings.connections.per_peer = per_peer;
-            settings.patience =
-                Patience { ping_period: Duration::from_millis(200), silence_max: Duration::from_secs(600) };
+            settings.timeouts =
+                Timeouts { ping_period: Duration::from_millis(200), silence_max: Duration::from_secs(600) };
             Node::with(&settings, 100_000).expect("the network starts")
         };
         let mut peer = node(seed);
@@ -104,8 +104,8 @@ fn an_idle_host_keeps_its_connection() {
 fn limited(seed: u8, per_peer: u32) -> Node {
     let mut settings = config(seed, &[TCP]);
     settings.connections.per_peer = per_peer;
-    settings.patience =
-        Patience { ping_period: Duration::from_millis(200), silence_max: Duration::from_secs(2) };
+    settings.timeouts =
+        Timeouts { ping_period: Duration::from_millis(200), silence_max: Duration::from_secs(2) };
     Node::with(&settings, 100_000).expect("the network starts")
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use starling_api::Code;
 use starling_crdt::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
-use starling_crdt::document::{Json, Poison};
+use starling_crdt::document::{Json, RejectedChange};
 use starling_crdt::replica::LocalRequest;
 use starling_crdt::view::{Built, Reader};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -174,7 +174,7 @@ impl Backend {
     }
 
     /// Asks the replica to quarantine `poison`, the changes that were rejected when the document was built.
-    fn quarantine(&self, space: SpaceId, document: DocumentName, poison: Vec<Poison>) {
+    fn quarantine(&self, space: SpaceId, document: DocumentName, poison: Vec<RejectedChange>) {
         if !poison.is_empty() {
             // If the request queue is full, the next read reports these changes again.
             let _ = self.handle.submit(LocalRequest::Quarantine { space, document, poison });

@@ -188,7 +188,7 @@ impl Progress {
 /// Returns true if a document would have to be built from a long history only to be checked.
 fn is_too_large(reader: &Reader, space: SpaceId, name: &DocumentName) -> bool {
     reader.document(space, name).is_ok_and(|record| !record.deleted && record.bytes > Some(CHECK_BYTES_MAX))
-        && reader.space(space).is_ok_and(|stored| !reader.is_at_hand(&(stored.index, name.clone())))
+        && reader.space(space).is_ok_and(|stored| !reader.is_cached(&(stored.index, name.clone())))
 }
 
 /// The prefix of the first rule that a document breaks. An unreadable one breaks none: reads and `verify` report it.

@@ -79,7 +79,7 @@ fn troubled_spaces() -> Vec<SpaceSnapshot> {
     let troubled = |(index, kind): (usize, IncidentKind)| {
         let mut space = SpaceSnapshot { conflicted: 1, long: long.clone(), ..space(troubled_members()) };
         space.report.bytes_max = Some(space.report.bytes + index as u64);
-        space.quarantine = KeptOutCounts { quarantined: 2, diverged: 1, forks: 1 };
+        space.quarantine = QuarantineCounts { quarantined: 2, diverged: 1, forks: 1 };
         space.large.insert(document.clone(), DOCUMENT_OBJECTS_ADVISED + 1);
         space.invalid_patterns.push("a pattern".to_owned());
         space.breaking_rules = (1, vec![AWKWARD.to_owned()]);

@@ -132,7 +132,7 @@ fn falling_behind<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot>) -> Option
     found.dedup_by_key(|(_, member, _)| member.member.key);
     found.sort_by_key(|(lag, ..)| std::cmp::Reverse(*lag));
     let names = join_names(found.iter().map(|(lag, member, space)| {
-        format!("{} in {:?} for {}", name(member), space.name, duration::told(*lag))
+        format!("{} in {:?} for {}", name(member), space.name, duration::format(*lag))
     }))?;
     let (_, member, space) = found.first()?;
     let mut warning = FALLING_BEHIND.warn(format!("connected but not catching up: {names}"));
@@ -154,13 +154,13 @@ fn clocks(hosts: &[&MemberReport]) -> Option<Warning> {
     let far = hosts.iter().filter(|member| is_alive(member));
     let far = far.filter(|member| offset(member).unsigned_abs() >= CLOCK_OFFSET_MAX_MS);
     let member = far.max_by_key(|member| offset(member).unsigned_abs())?;
-    let by = duration::told(Duration::from_millis(offset(member).unsigned_abs()));
+    let by = duration::format(Duration::from_millis(offset(member).unsigned_abs()));
     let way = if offset(member) > 0 { "ahead of" } else { "behind" };
     // Include the age: idle members send few heartbeats, so the clock may have been corrected since.
     let heard = member
         .last_word
         .as_ref()
-        .map(|heartbeat| format!(" when last seen {} ago", duration::told(heartbeat.age)));
+        .map(|heartbeat| format!(" when last seen {} ago", duration::format(heartbeat.age)));
     let heard = heard.unwrap_or_default();
     Some(CLOCK.warn(format!("the clock of {} was {by} {way} this node's{heard}", name(member))))
 }

@@ -39,7 +39,7 @@ impl NodeSnapshot {
                 && is_member(**peer)
         });
         let names = join_names(failing.map(|(peer, failing)| {
-            let since = duration::told(failing.first.elapsed());
+            let since = duration::format(failing.first.elapsed());
             format!("{} ({} failures in {since})", self.display_name(*peer), failing.count)
         }))?;
         Some(

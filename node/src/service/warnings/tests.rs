@@ -19,7 +19,7 @@ pub(crate) fn member(number: u8, name: &str) -> MemberReport {
         state: Some(State::Alive),
         since: Some(Duration::from_secs(3_600)),
         reason: None,
-        last_word: Some(LastWord {
+        last_word: Some(LastHeartbeat {
             age: Duration::from_secs(11),
             name: name.to_owned(),
             version: "1.0.0".to_owned(),
@@ -59,7 +59,7 @@ pub(crate) fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
         lags: BTreeMap::new(),
         report,
         members,
-        quarantine: KeptOutCounts::default(),
+        quarantine: QuarantineCounts::default(),
         large: BTreeMap::new(),
         invalid_patterns: Vec::new(),
         breaking_rules: (0, Vec::new()),
@@ -272,7 +272,7 @@ fn a_store_under_a_new_key_needs_a_ticket_even_with_peers() {
 #[test]
 fn quarantine_and_fork_warnings_are_sorted_by_severity() {
     let mut found = node_snapshot(vec![space(vec![member(2, "ship")])]);
-    found.spaces[0].quarantine = KeptOutCounts { quarantined: 1_000, diverged: 1, forks: 1 };
+    found.spaces[0].quarantine = QuarantineCounts { quarantined: 1_000, diverged: 1, forks: 1 };
     let shown = messages(&found);
     assert_eq!(
         shown.iter().map(|(code, _)| code.as_str()).collect::<Vec<_>>(),
@@ -280,7 +280,7 @@ fn quarantine_and_fork_warnings_are_sorted_by_severity() {
     );
     assert_eq!(shown[1].1, "1 fork detected in \"shop\"");
     assert_eq!(shown[2].1, "999 or more changes quarantined in \"shop\"", "no more were counted");
-    found.spaces[0].quarantine = KeptOutCounts { quarantined: 2, diverged: 2, forks: 0 };
+    found.spaces[0].quarantine = QuarantineCounts { quarantined: 2, diverged: 2, forks: 0 };
     assert_eq!(codes(&found), ["diverged"]);
 }
 

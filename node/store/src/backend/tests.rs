@@ -56,7 +56,7 @@ fn power_goes_at_the_operation_named() {
 fn a_full_disk_still_takes_writes_over_what_is_there() {
     let disk = LossyBackend::new();
     disk.write(0, &[1; BLOCK_BYTES]).unwrap();
-    disk.limit_room(BLOCK_BYTES);
+    disk.limit_capacity(BLOCK_BYTES);
     disk.write(0, &[2; BLOCK_BYTES]).unwrap();
     let refused = disk.write(BLOCK_BYTES as u64, &[2]).unwrap_err();
     assert_eq!(std::io::Error::from(refused).kind(), ErrorKind::StorageFull);

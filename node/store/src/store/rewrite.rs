@@ -60,8 +60,11 @@ impl RedbStore {
         let open = |options| {
             let wal = open_wal(temporary, &file).map_err(failed("open the new file"))?;
             let file = file.try_clone().map_err(failed("open the new file"))?;
-            let options =
-                StoreOptions { cache_bytes: settings.cache_bytes, takeover: settings.takeover, ..options };
+            let options = StoreOptions {
+                cache_bytes: settings.cache_bytes,
+                checkpointing: settings.checkpointing,
+                ..options
+            };
             Self::on_file(OnFile { file, wal, path: old.path.clone() }, options).map_err(not_opened)
         };
         let mut new = open(StoreOptions::create(self.store_id()))?;

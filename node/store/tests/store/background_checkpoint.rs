@@ -8,7 +8,7 @@ use crate::gate::{Event, Gated};
 use crate::life::{ID, rows};
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch};
 use starling_store::backend::{Lasting, Loss, LossyBackend, Plan};
-use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};
+use starling_store::{Checkpointing, OpenError, RedbStore, StoreOptions};
 
 /// Commits that fill one WAL segment.
 const FILL: usize = 4;
@@ -18,12 +18,12 @@ const COMMITS: usize = 2 * FILL + 2;
 /// Attempts at a commit on a disk that failed once.
 const ATTEMPTS: usize = 3;
 
-fn options(takeover: Takeover) -> StoreOptions {
-    StoreOptions { log_bytes: LOG_BYTES, takeover, ..StoreOptions::create(ID) }
+fn options(checkpointing: Checkpointing) -> StoreOptions {
+    StoreOptions { wal_bytes: LOG_BYTES, checkpointing, ..StoreOptions::create(ID) }
 }
 
 fn opened(disk: &LossyBackend) -> Result<RedbStore, OpenError> {
-    RedbStore::with_backend(disk.clone(), options(Takeover::InTurn))
+    RedbStore::with_backend(disk.clone(), options(Checkpointing::InTurn))
 }
 
 /// A batch that inserts, overwrites and removes rows, and takes one WAL block.
@@ -62,7 +62,9 @@ struct Schedule {
 /// Commits on this schedule until a commit fails. Returns the number that succeeded.
 fn run(disk: &LossyBackend, schedule: Schedule) -> usize {
     let gated = Gated::on(disk);
-    let Ok(mut store) = RedbStore::with_backend(gated.clone(), options(Takeover::Beside)) else { return 0 };
+    let Ok(mut store) = RedbStore::with_backend(gated.clone(), options(Checkpointing::Beside)) else {
+        return 0;
+    };
     let mut done = 0;
     while done < COMMITS {
         if done == 2 * FILL {
@@ -85,7 +87,7 @@ fn run(disk: &LossyBackend, schedule: Schedule) -> usize {
 fn checkpoint_operations() -> u64 {
     let disk = LossyBackend::new();
     let gated = Gated::on(&disk);
-    let mut store = RedbStore::with_backend(gated.clone(), options(Takeover::Beside)).unwrap();
+    let mut store = RedbStore::with_backend(gated.clone(), options(Checkpointing::Beside)).unwrap();
     commit_all(&mut store, 0..FILL + 1);
     let before = disk.operations();
     gated.let_all_through();
@@ -106,7 +108,7 @@ fn schedules() -> Vec<Schedule> {
 fn commits_continue_during_a_checkpoint_and_reads_see_them_all() {
     let disk = LossyBackend::new();
     let gated = Gated::on(&disk);
-    let mut store = RedbStore::with_backend(gated.clone(), options(Takeover::Beside)).unwrap();
+    let mut store = RedbStore::with_backend(gated.clone(), options(Checkpointing::Beside)).unwrap();
     commit_all(&mut store, 0..FILL);
     let full = store.snapshot().unwrap();
     commit_all(&mut store, FILL..FILL + 2);
@@ -129,7 +131,7 @@ fn commits_continue_during_a_checkpoint_and_reads_see_them_all() {
 fn a_commit_waits_for_the_checkpoint_when_both_segments_are_full() {
     let disk = LossyBackend::new();
     let gated = Gated::on(&disk);
-    let mut store = RedbStore::with_backend(gated.clone(), options(Takeover::Beside)).unwrap();
+    let mut store = RedbStore::with_backend(gated.clone(), options(Checkpointing::Beside)).unwrap();
     let opening = gated.events().len();
     commit_all(&mut store, 0..2 * FILL);
     let opener = {
@@ -205,7 +207,7 @@ fn the_store_recovers_from_a_failed_checkpoint() {
         let story = format!("error at operation {at} of the takeover");
         let disk = LossyBackend::new();
         let gated = Gated::on(&disk);
-        let mut store = RedbStore::with_backend(gated.clone(), options(Takeover::Beside)).unwrap();
+        let mut store = RedbStore::with_backend(gated.clone(), options(Checkpointing::Beside)).unwrap();
         let reader = store.reader();
         commit_all(&mut store, 0..FILL + 1);
         disk.plan_after(disk.operations() + at, Plan::Fail(ErrorKind::Other, Lasting::Once));
@@ -228,7 +230,7 @@ fn the_store_recovers_from_a_failed_checkpoint() {
 fn reads_recover_from_a_failed_checkpoint_without_a_commit() {
     let disk = LossyBackend::new();
     let gated = Gated::on(&disk);
-    let small_cache = StoreOptions { cache_bytes: 64 * 1024, ..options(Takeover::Beside) };
+    let small_cache = StoreOptions { cache_bytes: 64 * 1024, ..options(Checkpointing::Beside) };
     let mut store = RedbStore::with_backend(gated.clone(), small_cache).unwrap();
     let mut large = WriteBatch::default();
     (0..2_000_u32).for_each(|row| large.put(Table::Quarantine, row.to_be_bytes().to_vec(), vec![1; 200]));
@@ -248,7 +250,7 @@ fn drop_and_shrink_wait_for_a_running_checkpoint() {
     for shrink in [false, true] {
         let disk = LossyBackend::new();
         let gated = Gated::on(&disk);
-        let mut store = RedbStore::with_backend(gated.clone(), options(Takeover::Beside)).unwrap();
+        let mut store = RedbStore::with_backend(gated.clone(), options(Checkpointing::Beside)).unwrap();
         commit_all(&mut store, 0..FILL + 2);
         assert_eq!(gated.passed(), 0);
         let opener = std::thread::spawn(move || gated.open());

@@ -9,13 +9,13 @@ use redb::backends::InMemoryBackend;
 use starling_crdt::base::id::StoreId;
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch, contract};
 use starling_store::backend::{Loss, LossyBackend};
-use starling_store::{RedbStore, StoreOptions, Takeover};
+use starling_store::{Checkpointing, RedbStore, StoreOptions};
 
 const ID: StoreId = StoreId([7; 16]);
 
 /// WAL sizes: none, too small for any batch, often full, and never full.
 const LOG_BYTES: [usize; 4] = [0, 4 * 1024, 16 * 1024, 1024 * 1024];
-const CHECKPOINT_MODES: [Takeover; 2] = [Takeover::Beside, Takeover::InTurn];
+const CHECKPOINT_MODES: [Checkpointing; 2] = [Checkpointing::Beside, Checkpointing::InTurn];
 
 fn batch(rows: &[(Table, &[u8], &[u8])]) -> WriteBatch {
     let mut batch = WriteBatch::default();
@@ -36,8 +36,8 @@ fn memory_keeps_the_contract() {
 fn a_file_keeps_the_contract() {
     let directory = tempfile::tempdir().unwrap();
     let mut stores = 0;
-    for log_bytes in LOG_BYTES {
-        let options = StoreOptions { log_bytes, ..StoreOptions::create(ID) };
+    for wal_bytes in LOG_BYTES {
+        let options = StoreOptions { wal_bytes, ..StoreOptions::create(ID) };
         contract::check(&mut || {
             stores += 1;
             let path = directory.path().join(format!("{stores}.redb"));
@@ -48,10 +48,10 @@ fn a_file_keeps_the_contract() {
 
 #[test]
 fn a_disk_that_loses_unsynced_writes_keeps_the_contract() {
-    for (log_bytes, takeover) in
+    for (wal_bytes, checkpointing) in
         LOG_BYTES.into_iter().flat_map(|bytes| CHECKPOINT_MODES.map(|how| (bytes, how)))
     {
-        let options = StoreOptions { log_bytes, takeover, ..StoreOptions::create(ID) };
+        let options = StoreOptions { wal_bytes, checkpointing, ..StoreOptions::create(ID) };
         contract::check(&mut || Box::new(RedbStore::with_backend(LossyBackend::new(), options).unwrap()));
     }
 }
@@ -97,7 +97,7 @@ fn a_reader_outlives_the_store_and_then_gets_errors() {
 #[test]
 fn readers_see_whole_commits_while_the_writer_writes() {
     // A WAL segment is full after two commits.
-    let options = StoreOptions { log_bytes: 16 * 1024, ..StoreOptions::create(ID) };
+    let options = StoreOptions { wal_bytes: 16 * 1024, ..StoreOptions::create(ID) };
     let mut store = RedbStore::with_backend(LossyBackend::new(), options).unwrap();
     let commits = 200_u64;
     let readers: Vec<_> = (0..3)
@@ -146,9 +146,9 @@ proptest! {
         commits in vec(vec((0..24_u8, proptest::option::of(any::<u8>())), 1..6), 1..24),
         looks in vec((0..3_u8, 0..24_u8, 0..3_u8, 0..24_u8, 0..9_usize), 1..12),
         log_blocks in 2..13_usize,
-        takeover in proptest::sample::select(&CHECKPOINT_MODES[..]),
+        checkpointing in proptest::sample::select(&CHECKPOINT_MODES[..]),
     ) {
-        let options = StoreOptions { log_bytes: log_blocks * 4096, takeover, ..StoreOptions::create(ID) };
+        let options = StoreOptions { wal_bytes: log_blocks * 4096, checkpointing, ..StoreOptions::create(ID) };
         let mut store = RedbStore::with_backend(LossyBackend::new(), options).unwrap();
         let mut model = MemoryStore::new(ID);
         for rows in commits {

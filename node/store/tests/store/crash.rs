@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use starling_crdt::base::id::StoreId;
 use starling_crdt::store::{KeyRange, Store, StoreRead, Table, WriteBatch};
 use starling_store::backend::{Loss, LossyBackend};
-use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};
+use starling_store::{Checkpointing, OpenError, RedbStore, StoreOptions};
 
 type Contents = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
@@ -18,14 +18,14 @@ fn seeds() -> u64 {
 /// WAL sizes: none, two commits per segment, and enough for all but the large commits.
 const LOG_BYTES: [usize; 3] = [0, 16 * 1024, 128 * 1024];
 
-fn options(log_bytes: usize) -> StoreOptions {
+fn options(wal_bytes: usize) -> StoreOptions {
     // Keeps the order of disk operations deterministic.
-    let takeover = Takeover::InTurn;
-    StoreOptions { log_bytes, takeover, ..StoreOptions::create(StoreId([3; 16])) }
+    let checkpointing = Checkpointing::InTurn;
+    StoreOptions { wal_bytes, checkpointing, ..StoreOptions::create(StoreId([3; 16])) }
 }
 
-fn opened(disk: &LossyBackend, log_bytes: usize) -> Result<RedbStore, OpenError> {
-    RedbStore::with_backend(disk.clone(), options(log_bytes))
+fn opened(disk: &LossyBackend, wal_bytes: usize) -> Result<RedbStore, OpenError> {
+    RedbStore::with_backend(disk.clone(), options(wal_bytes))
 }
 
 /// Commits that insert, overwrite, remove, span tables, and grow the file once.
@@ -73,14 +73,14 @@ fn contents(store: &dyn StoreRead) -> Contents {
 
 /// Opens a store and commits the workload until a commit fails. Returns the number of successful commits, or `None` if
 /// the store could not be opened.
-fn run(disk: &LossyBackend, log_bytes: usize) -> Option<usize> {
-    let mut store = opened(disk, log_bytes).ok()?;
+fn run(disk: &LossyBackend, wal_bytes: usize) -> Option<usize> {
+    let mut store = opened(disk, wal_bytes).ok()?;
     let done = workload().iter().take_while(|batch| store.commit(batch).is_ok()).count();
     Some(done)
 }
 
-fn check_after(disk: &LossyBackend, log_bytes: usize, acknowledged: usize, story: &str) {
-    let mut store = match opened(disk, log_bytes) {
+fn check_after(disk: &LossyBackend, wal_bytes: usize, acknowledged: usize, story: &str) {
+    let mut store = match opened(disk, wal_bytes) {
         Ok(store) => store,
         Err(error) => panic!("{story}: the store does not open: {error}"),
     };
@@ -96,7 +96,7 @@ fn check_after(disk: &LossyBackend, log_bytes: usize, acknowledged: usize, story
     batch.put(Table::Peers, b"after".to_vec(), b"crash".to_vec());
     store.commit(&batch).unwrap();
     drop(store);
-    let store = opened(&disk.restart(Loss::All), log_bytes).unwrap();
+    let store = opened(&disk.restart(Loss::All), wal_bytes).unwrap();
     let mut expected = found;
     apply(&mut expected, &batch);
     assert!(contents(&store) == expected, "{story}: the commit after the crash is not whole");
@@ -107,23 +107,23 @@ fn every_acknowledged_commit_survives_a_crash_at_every_operation() {
     LOG_BYTES.into_iter().for_each(crash_at_every_operation);
 }
 
-fn crash_at_every_operation(log_bytes: usize) {
+fn crash_at_every_operation(wal_bytes: usize) {
     let whole = LossyBackend::new();
-    assert_eq!(run(&whole, log_bytes), Some(workload().len()));
+    assert_eq!(run(&whole, wal_bytes), Some(workload().len()));
     let operations = whole.operations();
     assert!(operations > 60, "the workload has only {operations} places to crash at");
     let mut commits_in_flight_kept = 0;
     for at in 0..operations {
         let disk = LossyBackend::new();
         disk.cut_power_after(at);
-        let acknowledged = run(&disk, log_bytes).unwrap_or(0);
+        let acknowledged = run(&disk, wal_bytes).unwrap_or(0);
         let outcomes = (0..seeds()).map(|seed| Loss::Some { seed: seed + seeds() * at });
         for loss in [Loss::All, Loss::Nothing].into_iter().chain(outcomes) {
             let story =
-                format!("log of {log_bytes}, power cut after {at} of {operations} operations, {loss:?}");
+                format!("log of {wal_bytes}, power cut after {at} of {operations} operations, {loss:?}");
             let after = disk.restart(loss);
-            check_after(&after, log_bytes, acknowledged, &story);
-            let reopened = opened(&after.restart(Loss::All), log_bytes).unwrap();
+            check_after(&after, wal_bytes, acknowledged, &story);
+            let reopened = opened(&after.restart(Loss::All), wal_bytes).unwrap();
             let commits = reopened.value(Table::Meta, b"commits").unwrap();
             let found = commits.map_or(0, |value| usize::from(value[0]) + 1);
             commits_in_flight_kept += usize::from(found > acknowledged);
@@ -135,12 +135,12 @@ fn crash_at_every_operation(log_bytes: usize) {
 
 #[test]
 fn a_lost_commit_would_be_noticed() {
-    for log_bytes in LOG_BYTES {
+    for wal_bytes in LOG_BYTES {
         let disk = LossyBackend::new();
-        assert_eq!(run(&disk, log_bytes), Some(workload().len()));
+        assert_eq!(run(&disk, wal_bytes), Some(workload().len()));
         let after = disk.restart(Loss::All);
         let short = workload().len() - 2;
-        let one_more = std::panic::catch_unwind(|| check_after(&after, log_bytes, short, "planted"));
+        let one_more = std::panic::catch_unwind(|| check_after(&after, wal_bytes, short, "planted"));
         assert!(one_more.is_err());
     }
 }

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use starling_crdt::base::id::StoreId;
 use starling_crdt::store::{KeyRange, Store, StoreError, StoreRead, Table, WriteBatch};
 use starling_store::backend::{Lasting, Loss, LossyBackend, Operation, Plan};
-use starling_store::{RESERVE_BYTES, RedbStore, StoreOptions, Takeover};
+use starling_store::{Checkpointing, RESERVE_BYTES, RedbStore, StoreOptions};
 
 /// A cache too small for the rows below, so that reads come from the disk.
 const SMALL_CACHE: usize = 64 * 1024;
@@ -15,12 +15,12 @@ const ROWS: u32 = 2_000;
 const LOG_BYTES: usize = 2 * 8 * 4096;
 
 fn options() -> StoreOptions {
-    options_with(Takeover::Beside)
+    options_with(Checkpointing::Beside)
 }
 
-fn options_with(takeover: Takeover) -> StoreOptions {
+fn options_with(checkpointing: Checkpointing) -> StoreOptions {
     let sizes = StoreOptions::create(StoreId([5; 16]));
-    StoreOptions { cache_bytes: SMALL_CACHE, log_bytes: LOG_BYTES, takeover, ..sizes }
+    StoreOptions { cache_bytes: SMALL_CACHE, wal_bytes: LOG_BYTES, checkpointing, ..sizes }
 }
 
 fn row(number: u32) -> (Vec<u8>, Vec<u8>) {
@@ -61,7 +61,7 @@ fn a_full_disk_refuses_commits_serves_reads_and_recovers() {
     let disk = LossyBackend::new();
     let mut store = filled(&disk);
     let reader = store.reader();
-    disk.limit_room(disk.occupied());
+    disk.limit_capacity(disk.occupied());
     for _ in 0..3 {
         assert_eq!(store.commit(&rows(ROWS..2 * ROWS)), Err(StoreError::Full));
         assert_reads(&store);
@@ -101,17 +101,17 @@ fn a_disk_that_refuses_every_change_still_serves_reads_and_recovers() {
 
 #[test]
 fn a_full_disk_accepts_commits_until_the_wal_is_full() {
-    [Takeover::Beside, Takeover::InTurn].into_iter().for_each(fill_the_disk);
+    [Checkpointing::Beside, Checkpointing::InTurn].into_iter().for_each(fill_the_disk);
 }
 
-fn fill_the_disk(takeover: Takeover) {
+fn fill_the_disk(checkpointing: Checkpointing) {
     let disk = LossyBackend::new();
-    let mut store = filled_with(&disk, options_with(takeover));
-    disk.limit_room(disk.occupied());
+    let mut store = filled_with(&disk, options_with(checkpointing));
+    disk.limit_capacity(disk.occupied());
     let taken =
         (ROWS..ROWS + 100).take_while(|number| store.commit(&rows(*number..number + 1)).is_ok()).count();
     // Both segments fill: the checkpoint of the first fails while commits go to the second.
-    assert!((16..100).contains(&taken), "{takeover:?}: {taken}");
+    assert!((16..100).contains(&taken), "{checkpointing:?}: {taken}");
     let assert_all = |store: &dyn StoreRead| {
         assert_reads(store);
         let found = store.rows(Table::Deltas, KeyRange::ALL, usize::MAX).unwrap().len();
@@ -122,7 +122,7 @@ fn fill_the_disk(takeover: Takeover) {
         assert_all(&store);
     }
     let full = disk.restart(Loss::All);
-    full.limit_room(full.occupied());
+    full.limit_capacity(full.occupied());
     let mut store = RedbStore::with_backend(full.clone(), options()).unwrap();
     assert_all(&store);
     full.heal();
@@ -254,10 +254,11 @@ fn readers_never_see_a_wrong_value_while_handles_are_replaced() {
 #[test]
 fn the_reserve_lets_a_full_store_be_emptied_and_shrunk() {
     let disk = LossyBackend::new();
-    let options = StoreOptions { takeover: Takeover::InTurn, ..StoreOptions::create(StoreId([5; 16])) };
+    let options =
+        StoreOptions { checkpointing: Checkpointing::InTurn, ..StoreOptions::create(StoreId([5; 16])) };
     let mut store = RedbStore::simulated(disk.clone(), options).unwrap();
     store.keep_reserve();
-    disk.limit_room(12 * RESERVE_BYTES as usize);
+    disk.limit_capacity(12 * RESERVE_BYTES as usize);
     let page = |page: u32| page * 64..(page + 1) * 64;
     let pages = (0..).take_while(|number| store.commit(&rows(page(*number))).is_ok()).count() as u32;
     assert_eq!(store.commit(&rows(page(pages))), Err(StoreError::Full));
@@ -267,7 +268,7 @@ fn the_reserve_lets_a_full_store_be_emptied_and_shrunk() {
     for number in 0..pages * 9 / 10 {
         let mut removed = WriteBatch::default();
         page(number).for_each(|number| removed.remove(Table::Deltas, row(number).0));
-        removed.make_room();
+        removed.free_space();
         assert_eq!(
             store.commit(&removed),
             Ok(()),
@@ -292,7 +293,8 @@ fn the_reserve_covers_a_checkpoint_of_scattered_writes() {
         [Table::Deltas, Table::Documents, Table::Incarnations, Table::Frontiers, Table::Changed];
     const DOCUMENTS: u32 = 20_000;
     let disk = LossyBackend::new();
-    let options = StoreOptions { takeover: Takeover::InTurn, ..StoreOptions::create(StoreId([5; 16])) };
+    let options =
+        StoreOptions { checkpointing: Checkpointing::InTurn, ..StoreOptions::create(StoreId([5; 16])) };
     let mut store = RedbStore::simulated(disk.clone(), options).unwrap();
     store.keep_reserve();
     let write = |batch: &mut WriteBatch, number: u32| {
@@ -307,7 +309,7 @@ fn the_reserve_covers_a_checkpoint_of_scattered_writes() {
         (from..from + 1_000).for_each(|number| write(&mut all, number));
         store.commit(&all).unwrap();
     }
-    disk.limit_room(disk.occupied() + 2 * RESERVE_BYTES as usize);
+    disk.limit_capacity(disk.occupied() + 2 * RESERVE_BYTES as usize);
     let small = (DOCUMENTS..).take_while(|number| {
         let mut batch = WriteBatch::default();
         write(&mut batch, *number);
@@ -317,7 +319,7 @@ fn the_reserve_covers_a_checkpoint_of_scattered_writes() {
     let full = disk.occupied();
     let mut removed = WriteBatch::default();
     removed.remove(Table::Deltas, [0; 8].to_vec());
-    removed.make_room();
+    removed.free_space();
     let done = store.commit(&removed);
     println!("{written} commits, {} bytes of what was set aside", disk.occupied().saturating_sub(full));
     assert_eq!(done, Ok(()));

@@ -71,7 +71,7 @@ fn lived(closed: bool) -> Lived {
         Some((left, Life::on(&damaged, 2).unwrap().shown().unwrap()))
     };
     // The WAL follows the header block.
-    let log = 1..=(options().log_bytes as u64 / PAGE);
+    let log = 1..=(options().wal_bytes as u64 / PAGE);
     let cut_short: Vec<(Rows, Shown)> = log.filter_map(without).collect();
     assert!(cut_short.len() == usize::from(!closed), "{} of the log's blocks are the last", cut_short.len());
     Lived { disk, shown, rows, cut_short: cut_short.into_iter().next() }
@@ -91,7 +91,7 @@ impl Draws {
 
 /// Offset of redb's pages, after the header block and the WAL.
 fn pages_start() -> u64 {
-    PAGE + options().log_bytes as u64
+    PAGE + options().wal_bytes as u64
 }
 
 /// Applies random corruption to a disk.
@@ -215,7 +215,7 @@ fn rebuilt(salvage: &Salvage, lived: &Lived) -> Outcome {
     let after = verify(reader.as_ref(), None).unwrap();
     let left: Vec<_> = after.findings.iter().filter(|finding| finding.mendable).collect();
     assert!(left.is_empty(), "mended, but {left:?} is left of {:?}", repaired.findings);
-    let reported = !copied.partly.is_empty() || !repaired.is_sound() || copied.log_damage.is_some();
+    let reported = !copied.partly.is_empty() || !repaired.is_sound() || copied.wal_damage.is_some();
     let now = Life::start(store, 2).map(|life| life.shown());
     match now {
         Ok(Ok(now)) if now == lived.shown => Outcome::Rebuilt,

@@ -139,7 +139,7 @@ fn what_is_no_store_is_left_alone() {
 fn a_newer_store_is_refused_with_both_versions() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
-    drop(RedbStore::open(&path, StoreOptions { log_bytes: 0, ..options() }).unwrap());
+    drop(RedbStore::open(&path, StoreOptions { wal_bytes: 0, ..options() }).unwrap());
     let database = Database::create(&path).unwrap();
     let transaction = database.begin_write().unwrap();
     let newer = (SCHEMA_VERSION + 41).to_be_bytes();
@@ -160,7 +160,7 @@ fn a_newer_store_is_refused_with_both_versions() {
 fn schema_after_kill(batch: &WriteBatch) -> u32 {
     let disk = LossyBackend::new();
     let mut store =
-        RedbStore::with_backend(disk.clone(), StoreOptions { log_bytes: 0, ..options() }).unwrap();
+        RedbStore::with_backend(disk.clone(), StoreOptions { wal_bytes: 0, ..options() }).unwrap();
     store.commit(batch).unwrap();
     let database = redb::Builder::new().create_with_backend(LossyBackend::holding(&disk.contents())).unwrap();
     let identity = TableDefinition::<&str, &[u8]>::new("starling");
@@ -213,7 +213,7 @@ fn what_is_refused_after_a_kill_is_left_as_it_is() {
 /// redb would initialise new pages after the WAL, turning the file into a new, empty store.
 #[test]
 fn a_store_whose_pages_are_gone_is_refused_and_left_as_it_is() {
-    let small = StoreOptions { log_bytes: 8 * 4096, ..options() };
+    let small = StoreOptions { wal_bytes: 8 * 4096, ..options() };
     let disk = LossyBackend::new();
     let mut store = RedbStore::with_backend(disk.clone(), small).unwrap();
     let mut batch = WriteBatch::default();
@@ -279,7 +279,7 @@ fn a_store_without_a_wal_opens_and_keeps_its_rows() {
 #[test]
 fn a_file_of_layout_1_is_refused_by_name_and_left_unchanged() {
     let disk = LossyBackend::new();
-    let small = StoreOptions { log_bytes: 16 * 4096, ..options() };
+    let small = StoreOptions { wal_bytes: 16 * 4096, ..options() };
     drop(RedbStore::with_backend(disk.clone(), small).unwrap());
     let mut bytes = disk.contents();
     bytes[8..12].copy_from_slice(&1_u32.to_be_bytes());
@@ -335,7 +335,7 @@ fn shrinking_checkpoints_the_wal() {
 #[test]
 fn damage_ends_in_an_error_or_in_rows_but_never_in_a_panic() {
     let disk = LossyBackend::new();
-    let small = StoreOptions { log_bytes: 64 * 1024, ..options() };
+    let small = StoreOptions { wal_bytes: 64 * 1024, ..options() };
     let mut store = RedbStore::with_backend(disk.clone(), small).unwrap();
     for round in 0..6_u16 {
         let mut batch = WriteBatch::default();

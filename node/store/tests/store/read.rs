@@ -13,7 +13,7 @@ const ROWS: u8 = 200;
 
 fn filled(path: &Path) -> RedbStore {
     let mut store =
-        RedbStore::open(path, StoreOptions { log_bytes: 8 * PAGE, ..StoreOptions::create(ID) }).unwrap();
+        RedbStore::open(path, StoreOptions { wal_bytes: 8 * PAGE, ..StoreOptions::create(ID) }).unwrap();
     let mut batch = WriteBatch::default();
     (0..ROWS).for_each(|row| batch.put(Table::Deltas, vec![row], vec![row; 300]));
     store.commit(&batch).unwrap();

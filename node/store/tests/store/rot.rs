@@ -7,7 +7,7 @@ use crate::life::{ID, rows};
 use starling_crdt::base::id::StoreId;
 use starling_crdt::store::{Store, StoreRead, Table, WriteBatch};
 use starling_store::backend::{Loss, LossyBackend};
-use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};
+use starling_store::{Checkpointing, OpenError, RedbStore, StoreOptions};
 
 const PAGE: usize = 4096;
 
@@ -20,8 +20,8 @@ const LARGE: usize = 600;
 
 type Rows = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
-fn opened(disk: &LossyBackend, log_bytes: usize) -> Result<RedbStore, OpenError> {
-    let sizes = StoreOptions { log_bytes, takeover: Takeover::InTurn, ..StoreOptions::create(ID) };
+fn opened(disk: &LossyBackend, wal_bytes: usize) -> Result<RedbStore, OpenError> {
+    let sizes = StoreOptions { wal_bytes, checkpointing: Checkpointing::InTurn, ..StoreOptions::create(ID) };
     RedbStore::with_backend(disk.clone(), sizes)
 }
 
@@ -49,9 +49,9 @@ struct Outcomes {
 
 /// Commits `before` and `last` to a new store, simulates a kill, and corrupts each page that `last` changed, one at a
 /// time.
-fn damage_what_was_written(log_bytes: usize, before: &[WriteBatch], last: &[WriteBatch]) -> Outcomes {
+fn damage_what_was_written(wal_bytes: usize, before: &[WriteBatch], last: &[WriteBatch]) -> Outcomes {
     let disk = LossyBackend::new();
-    let mut store = opened(&disk, log_bytes).unwrap();
+    let mut store = opened(&disk, wal_bytes).unwrap();
     before.iter().for_each(|batch| store.commit(batch).unwrap());
     let was = disk.contents();
     last.iter().for_each(|batch| store.commit(batch).unwrap());
@@ -60,17 +60,17 @@ fn damage_what_was_written(log_bytes: usize, before: &[WriteBatch], last: &[Writ
     let mut outcomes = Outcomes::default();
     // Corrupt only redb's pages, except its header, which every commit writes. A corrupt WAL block is indistinguishable
     // from one torn by a crash.
-    let header = if log_bytes == 0 { 0 } else { PAGE + log_bytes };
+    let header = if wal_bytes == 0 { 0 } else { PAGE + wal_bytes };
     for at in (header + PAGE..is.len()).step_by(PAGE) {
         let end = (at + PAGE).min(is.len());
         if was.get(at..end) != Some(&is[at..end]) {
-            damage_page(&is, at, log_bytes, &expected, &mut outcomes);
+            damage_page(&is, at, wal_bytes, &expected, &mut outcomes);
         }
     }
     outcomes
 }
 
-fn damage_page(is: &[u8], at: usize, log_bytes: usize, expected: &Rows, outcomes: &mut Outcomes) {
+fn damage_page(is: &[u8], at: usize, wal_bytes: usize, expected: &Rows, outcomes: &mut Outcomes) {
     // A page starts with its header, followed by its rows and stale bytes.
     let flips = (0..16).chain((16..PAGE).step_by(250)).map(|byte| (at + byte, 1_u8 << (byte % 8)));
     for (place, bit) in flips {
@@ -78,7 +78,7 @@ fn damage_page(is: &[u8], at: usize, log_bytes: usize, expected: &Rows, outcomes
         bytes[place] ^= bit;
         let disk = LossyBackend::holding(&bytes);
         let story = format!("bit {bit:#x} of byte {} of the page at {at} flipped", place - at);
-        match opened(&disk, log_bytes) {
+        match opened(&disk, wal_bytes) {
             Ok(store) => {
                 assert!(rows(&store) == *expected, "{story}: it opens with other rows");
                 outcomes.whole += 1;

@@ -13,7 +13,7 @@ const ROWS: u32 = 400;
 const MARK: &[u8] = b"where a row lies";
 
 fn options() -> StoreOptions {
-    StoreOptions { log_bytes: LOG_BYTES, ..StoreOptions::create(ID) }
+    StoreOptions { wal_bytes: LOG_BYTES, ..StoreOptions::create(ID) }
 }
 
 /// The way the store was shut down.
@@ -87,7 +87,7 @@ fn one_page_that_cannot_be_read_costs_its_own_rows_and_no_others() {
         assert!(saved.iter().all(|(key, value)| whole.get(key) == Some(value)));
         let [(partly, why)] = &copied.partly[..] else { panic!("{left:?}: {:?}", copied.partly) };
         assert!(*partly == table && why.contains("cannot read there"), "{partly:?}: {why}");
-        assert_eq!(copied.log_damage, None);
+        assert_eq!(copied.wal_damage, None);
         assert_eq!(saved[&(Table::Meta, b"last".to_vec())], b"committed");
         disk.heal();
         assert!(disk.contents() == before, "something was written");
@@ -101,7 +101,7 @@ fn unreadable_wal_blocks_are_reported_and_lose_later_batches() {
     disk.make_unreadable(PAGE as u64..PAGE as u64 + 2);
     assert!(matches!(RedbStore::with_backend(disk.clone(), options()), Err(OpenError::Io { .. })));
     let (copied, store) = salvaged(&disk);
-    let reported = copied.log_damage.unwrap();
+    let reported = copied.wal_damage.unwrap();
     assert!(reported.contains("1 of its WAL blocks cannot be read"), "{reported}");
     assert_eq!(copied.partly, []);
     assert_eq!(count(&store, Table::Deltas), ROWS as usize);

@@ -153,7 +153,7 @@ pub fn messages() -> Vec<MessageCase> {
             Sent::Gossip(Frame::Statement(ByteVec::from(vec![1, 2, 3])).seal(&member.rogue.epoch))
         }),
         case("a beacon of garbage", offence("bad_beacon", "garbage"), |member| {
-            Sent::Gossip(Frame::Beacon(ByteVec::from(vec![1, 2, 3])).seal(&member.rogue.epoch))
+            Sent::Gossip(Frame::Heartbeat(ByteVec::from(vec![1, 2, 3])).seal(&member.rogue.epoch))
         }),
         case("a delta of another space", offence("foreign_space", "garbage"), |member| {
             let honest = member.rogue.delta("bad/foreign", &[&first(&member.rogue)]);

@@ -13,7 +13,7 @@ use super::Clients;
 use crate::checks::findings::Checked;
 use crate::checks::fleet::Fleet;
 use crate::checks::forks::Forks;
-use crate::checks::oracle::causal::{Causality, Past};
+use crate::checks::oracle::causal::{Causality, VersionVector};
 use crate::checks::oracle::chunk::Hash;
 use crate::checks::properties::durability::{self, Effect, Hidden, Place, Reading};
 use crate::checks::properties::panics::{self, Misbehaved};
@@ -49,7 +49,7 @@ struct Subject {
     name: DocumentName,
     causality: Causality,
     /// Cache of the causal past of each set of heads.
-    pasts: BTreeMap<Vec<Hash>, Past>,
+    pasts: BTreeMap<Vec<Hash>, VersionVector>,
     perhaps: Vec<(Place, String)>,
     /// Every value that a client tried to write.
     asked: BTreeSet<(Place, String)>,
@@ -230,7 +230,7 @@ impl Clients {
             self.written.get(&subject.number).into_iter().flatten().filter(in_view).collect();
         let effects = written.iter().map(|one| {
             let by = |other: &&&Written| {
-                other.place == one.place && subject.causality.rests_on(&one.hash, &other.hash)
+                other.place == one.place && subject.causality.is_ancestor(&one.hash, &other.hash)
             };
             Effect {
                 place: one.place,

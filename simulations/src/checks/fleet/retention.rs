@@ -6,7 +6,7 @@ use starling_crdt::base::id::{Actor, ChangeHash, DocumentName, SpaceId};
 use starling_crdt::replica::{Incident, Prune, RetentionStatus};
 use starling_crdt::store::Table;
 use starling_crdt::store::tables::{DeltaRecord, delta_key, record};
-use starling_crdt::view::{KeptOut, ReadFault};
+use starling_crdt::view::{QuarantinedChange, ReadFault};
 
 use super::Fleet;
 use super::names::Names;
@@ -80,7 +80,7 @@ pub(crate) struct Stored {
     pub(crate) heads: Vec<ChangeHash>,
     pub(crate) exists: bool,
     pub(crate) base: Option<Vec<ChangeHash>>,
-    pub(crate) hidden: Vec<KeptOut>,
+    pub(crate) hidden: Vec<QuarantinedChange>,
 }
 
 impl Fleet<'_> {
@@ -161,7 +161,7 @@ impl Fleet<'_> {
             changes.extend(delta.changes.into_iter().take(delta.admitted as usize).map(Vec::from));
         }
         let base = reader.pruned(space, name).ok()?.map(|base| base.heads);
-        let hidden = reader.kept_out(space, Some(name), None).ok()?.map(|found| found.changes);
+        let hidden = reader.quarantined(space, Some(name), None).ok()?.map(|found| found.changes);
         Some(Stored {
             changes,
             actors,

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::record::Judged;
+use crate::record::Expectation;
 use crate::record::coverage::WriteTable;
 use crate::scenario::Scenario;
 use crate::scenario::application::Operation;
-use crate::scenario::rng::{Chance, Purpose};
+use crate::scenario::rng::{Purpose, RandomSource};
 use crate::scenario::selector::some_of;
 use crate::world::queue::Time;
 
@@ -32,7 +32,7 @@ pub(crate) fn plan(scenario: &Scenario, seed: u64) -> Vec<OwnWrite> {
     let nodes = scenario.nodes();
     let mut all = Vec::new();
     for (table, write) in scenario.application.writes.iter().enumerate() {
-        let mut draws = Chance::new(seed).stream(Purpose::Workload, STREAM, table as u64);
+        let mut draws = RandomSource::new(seed).stream(Purpose::Workload, STREAM, table as u64);
         // Lint has refused the operations that do not parse.
         let on_nodes = |repetition| {
             let on_node = |node: usize| Some((node, Rc::new(write.on_node(&nodes[node], repetition).ok()?)));
@@ -127,13 +127,13 @@ impl Tallies {
     }
 
     /// Judges the key `confirmed` of each table that has an acknowledged write.
-    pub(super) fn expectations(&self) -> impl Iterator<Item = Judged> {
+    pub(super) fn expectations(&self) -> impl Iterator<Item = Expectation> {
         self.0.iter().zip(1..).filter_map(|(tally, table)| {
             let acknowledged = tally.counts.made + tally.counts.unchanged;
             let confirmed = tally.counts.confirmed.filter(|_| acknowledged > 0)?;
             let (bound, wanted) =
                 if tally.must_be_confirmed? { ("always", acknowledged) } else { ("never", 0) };
-            Some(Judged {
+            Some(Expectation {
                 name: format!("[[write]] {table} confirmed"),
                 bound: bound.to_owned(),
                 measured: Some(format!("{confirmed} of {acknowledged}")),

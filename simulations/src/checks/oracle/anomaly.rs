@@ -6,8 +6,7 @@ use super::ledger::{Actor, Document};
 
 /// An anomaly in one actor's chain of changes at a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(alias = "anomaly")]
-pub enum Wrong {
+pub enum Anomaly {
     /// Two different changes have the same actor and sequence number.
     Forked {
         /// The node that owns the actor.

@@ -12,12 +12,11 @@ use super::ledger::{Actor, Ledger};
 #[derive(Default)]
 pub struct Causality {
     /// For each change: its actor, its sequence number and its version vector, which includes the change itself.
-    pasts: BTreeMap<Hash, (Actor, u64, Past)>,
+    pasts: BTreeMap<Hash, (Actor, u64, VersionVector)>,
 }
 
 /// A version vector: the highest sequence number of each actor.
-#[doc(alias = "version vector")]
-pub type Past = BTreeMap<Actor, u64>;
+pub type VersionVector = BTreeMap<Actor, u64>;
 
 impl Causality {
     /// Computes the causal order of the changes that the ledger has for one document.
@@ -49,8 +48,8 @@ impl Causality {
     }
 
     /// Returns the version vector of `heads` and all their ancestors.
-    pub fn past_of(&self, heads: &[Hash]) -> Past {
-        let mut all = Past::new();
+    pub fn past_of(&self, heads: &[Hash]) -> VersionVector {
+        let mut all = VersionVector::new();
         for (_, _, past) in heads.iter().filter_map(|head| self.pasts.get(head)) {
             for (actor, seq) in past {
                 let highest = all.entry(*actor).or_insert(0);
@@ -61,8 +60,7 @@ impl Causality {
     }
 
     /// Returns true if `second` depends on `first`, directly or transitively.
-    #[doc(alias = "depends on")]
-    pub fn rests_on(&self, first: &Hash, second: &Hash) -> bool {
+    pub fn is_ancestor(&self, first: &Hash, second: &Hash) -> bool {
         let (Some((actor, seq, _)), Some((_, _, past))) = (self.pasts.get(first), self.pasts.get(second))
         else {
             return false;
@@ -86,9 +84,9 @@ mod tests {
         known.learn(a, 2, hash(2), &[hash(1)]);
         known.learn(b, 2, hash(12), &[hash(11)]);
         known.learn(a, 3, hash(3), &[hash(2), hash(12)]);
-        assert!(known.rests_on(&hash(1), &hash(12)) && known.rests_on(&hash(11), &hash(3)));
-        assert!(!known.rests_on(&hash(2), &hash(12)) && !known.rests_on(&hash(12), &hash(2)));
-        assert!(!known.rests_on(&hash(3), &hash(3)));
-        assert_eq!(known.past_of(&[hash(2), hash(12)]), Past::from([(a, 2), (b, 2)]));
+        assert!(known.is_ancestor(&hash(1), &hash(12)) && known.is_ancestor(&hash(11), &hash(3)));
+        assert!(!known.is_ancestor(&hash(2), &hash(12)) && !known.is_ancestor(&hash(12), &hash(2)));
+        assert!(!known.is_ancestor(&hash(3), &hash(3)));
+        assert_eq!(known.past_of(&[hash(2), hash(12)]), VersionVector::from([(a, 2), (b, 2)]));
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::chunk::{Change, Hash};
-use crate::checks::oracle::anomaly::Wrong;
+use crate::checks::oracle::anomaly::Anomaly;
 use crate::scenario::layout::{Layout, SHARED};
 use crate::world::queue::Time;
 
@@ -17,8 +17,7 @@ pub type Actor = [u8; 16];
 /// A document name.
 pub type Document = String;
 /// Identifies a chain: the sequence of one actor's changes to one document.
-#[doc(alias = "chain")]
-pub type RunKey = (Document, Actor);
+pub type ChainKey = (Document, Actor);
 
 /// Maximum changes visited when checking that new heads descend from old ones.
 const PAST_WALKED_MAX: usize = 4_096;
@@ -49,7 +48,7 @@ pub struct Entry {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holding {
     /// The highest sequence number of each chain, with its hash.
-    pub tips: BTreeMap<RunKey, (u64, Hash)>,
+    pub tips: BTreeMap<ChainKey, (u64, Hash)>,
     /// The heads of each document.
     pub heads: BTreeMap<Document, Vec<Hash>>,
     /// A hash of all heads, equal on nodes that show the same state.
@@ -61,19 +60,19 @@ pub struct Holding {
 /// All changes of a run, and each node's share of them.
 #[derive(Default)]
 pub struct Ledger {
-    runs: BTreeMap<RunKey, Vec<Entry>>,
+    runs: BTreeMap<ChainKey, Vec<Entry>>,
     /// Keyed by document as well as hash: the same edit by one actor in two documents with identical histories has the
     /// same hash.
-    by_hash: BTreeMap<Document, BTreeMap<Hash, (RunKey, u64)>>,
+    by_hash: BTreeMap<Document, BTreeMap<Hash, (ChainKey, u64)>>,
     holdings: Vec<Holding>,
     acknowledged: u64,
     /// Number of acknowledged changes that were lost with a disk.
     excused: u64,
     numbers: u64,
     /// The initial chains that every node starts with. They are not part of the workload.
-    pub(super) founding: BTreeSet<RunKey>,
+    pub(super) founding: BTreeSet<ChainKey>,
     /// Forked chains. As with the initial chains, their changes are not tracked.
-    pub(crate) forked: BTreeSet<RunKey>,
+    pub(crate) forked: BTreeSet<ChainKey>,
     pub(super) layout: Arc<Layout>,
     /// The original of each clone, whose spaces it has.
     pub(super) originals: BTreeMap<usize, usize>,
@@ -150,25 +149,25 @@ impl Ledger {
     }
 
     /// Every chain with its changes.
-    pub fn runs(&self) -> impl Iterator<Item = (&RunKey, &Vec<Entry>)> {
+    pub fn runs(&self) -> impl Iterator<Item = (&ChainKey, &Vec<Entry>)> {
         self.runs.iter()
     }
 
     /// The chains with keys in `first..=last`.
     pub fn runs_between(
         &self,
-        first: &RunKey,
-        last: &RunKey,
-    ) -> impl Iterator<Item = (&RunKey, &Vec<Entry>)> {
+        first: &ChainKey,
+        last: &ChainKey,
+    ) -> impl Iterator<Item = (&ChainKey, &Vec<Entry>)> {
         self.runs.range(first..=last)
     }
 
-    fn place(&self, document: &str, hash: &Hash) -> Option<&(RunKey, u64)> {
+    fn place(&self, document: &str, hash: &Hash) -> Option<&(ChainKey, u64)> {
         self.by_hash.get(document)?.get(hash)
     }
 
     /// Looks up a change by hash. Returns its chain, sequence number and entry.
-    pub fn change(&self, document: &str, hash: &Hash) -> Option<(&RunKey, u64, &Entry)> {
+    pub fn change(&self, document: &str, hash: &Hash) -> Option<(&ChainKey, u64, &Entry)> {
         let (key, seq) = self.place(document, hash)?;
         Some((key, *seq, self.runs.get(key)?.get(*seq as usize - 1)?))
     }
@@ -202,12 +201,12 @@ impl Ledger {
     }
 
     /// The changes of one chain.
-    pub fn run(&self, key: &RunKey) -> Option<&Vec<Entry>> {
+    pub fn run(&self, key: &ChainKey) -> Option<&Vec<Entry>> {
         self.runs.get(key)
     }
 
     /// Returns true if a chain is untracked, because it is an initial chain or its author forked it.
-    pub fn is_founding(&self, key: &RunKey) -> bool {
+    pub fn is_founding(&self, key: &ChainKey) -> bool {
         self.founding.contains(key) || self.forked.contains(key)
     }
 
@@ -243,14 +242,13 @@ impl Ledger {
     }
 
     /// Records a new change. Reports a fork if its sequence number already has a different hash.
-    #[doc(alias = "created")]
-    pub fn born(&mut self, key: &RunKey, change: &Change, author: usize, at: Time) -> Option<Wrong> {
+    pub fn created(&mut self, key: &ChainKey, change: &Change, author: usize, at: Time) -> Option<Anomaly> {
         let seq = change.seq;
         let run = self.runs.entry(key.clone()).or_default();
         if let Some(known) = seq.checked_sub(1).and_then(|place| run.get(place as usize)) {
             let forked = known.hash != change.hash;
             let actor = Some(key.1);
-            return forked.then(|| Wrong::Forked { author, actor, document: key.0.clone(), seq });
+            return forked.then(|| Anomaly::Forked { author, actor, document: key.0.clone(), seq });
         }
         if seq != run.len() as u64 + 1 {
             return None;
@@ -291,20 +289,20 @@ impl Ledger {
     }
 
     /// Records a node's tip of a chain. Returns the first and last newly held sequence numbers, or the anomaly found.
-    pub fn hold(&mut self, node: usize, key: &RunKey, seq: u64, hash: Hash) -> Result<(u64, u64), Wrong> {
+    pub fn hold(&mut self, node: usize, key: &ChainKey, seq: u64, hash: Hash) -> Result<(u64, u64), Anomaly> {
         let run = self.runs.get(key);
         if let Some(known) = run.and_then(|run| run.get(seq as usize - 1)) {
             if known.hash != hash {
                 let author = known.author;
-                return Err(Wrong::Forked { author, actor: Some(key.1), document: key.0.clone(), seq });
+                return Err(Anomaly::Forked { author, actor: Some(key.1), document: key.0.clone(), seq });
             }
         } else if !self.is_founding(key) {
-            return Err(Wrong::Foreign { document: key.0.clone() });
+            return Err(Anomaly::Foreign { document: key.0.clone() });
         }
         let run: &[Entry] = run.map_or(&[], Vec::as_slice);
         let held = self.holdings[node].tips.get(key).map_or(0, |(held, _)| *held);
         if seq < held {
-            return Err(Wrong::Shrunk { document: key.0.clone(), from: held, to: seq });
+            return Err(Anomaly::Shrunk { document: key.0.clone(), from: held, to: seq });
         }
         let new = run.get(held as usize..seq as usize).unwrap_or(&[]);
         let acknowledged = new.iter().filter(|entry| entry.acknowledged.is_some()).count() as u64;
@@ -333,7 +331,7 @@ impl Ledger {
 
     /// Clears `excused` on changes `first..=last` of a chain, because a trusted node holds them. Returns true if that
     /// restored an acknowledged change.
-    pub fn revive(&mut self, key: &RunKey, first: u64, last: u64) -> bool {
+    pub fn revive(&mut self, key: &ChainKey, first: u64, last: u64) -> bool {
         if self.excused == 0 {
             return false;
         }
@@ -350,7 +348,7 @@ impl Ledger {
     }
 
     /// Every change, as (chain, sequence number, entry).
-    pub fn entries(&self) -> impl Iterator<Item = (&RunKey, u64, &Entry)> {
+    pub fn entries(&self) -> impl Iterator<Item = (&ChainKey, u64, &Entry)> {
         self.runs.iter().flat_map(|(key, run)| {
             run.iter().enumerate().map(move |(place, entry)| (key, place as u64 + 1, entry))
         })
@@ -366,12 +364,12 @@ mod tests {
     }
 
     /// Three changes by node 0, acknowledged; node 0 holds all of them, node 1 the first.
-    fn ledger() -> (Ledger, RunKey) {
+    fn ledger() -> (Ledger, ChainKey) {
         let mut ledger = Ledger::default();
         let key = ("d".to_owned(), [1; 16]);
         ledger.holding(1);
         for seq in 1..=3 {
-            assert_eq!(ledger.born(&key, &change(seq), 0, seq), None);
+            assert_eq!(ledger.created(&key, &change(seq), 0, seq), None);
             ledger.acknowledge("d", &[seq as u8; 32], seq);
         }
         ledger.hold(0, &key, 3, [3; 32]).unwrap();
@@ -405,11 +403,11 @@ mod tests {
     fn forked_shrunk_and_foreign_chains_are_detected() {
         let (mut ledger, key) = ledger();
         let other = Change { hash: [9; 32], ..change(2) };
-        assert!(matches!(ledger.born(&key, &other, 0, 9), Some(Wrong::Forked { seq: 2, .. })));
-        assert!(matches!(ledger.hold(1, &key, 2, [9; 32]), Err(Wrong::Forked { .. })));
-        assert!(matches!(ledger.hold(0, &key, 2, [2; 32]), Err(Wrong::Shrunk { from: 3, to: 2, .. })));
+        assert!(matches!(ledger.created(&key, &other, 0, 9), Some(Anomaly::Forked { seq: 2, .. })));
+        assert!(matches!(ledger.hold(1, &key, 2, [9; 32]), Err(Anomaly::Forked { .. })));
+        assert!(matches!(ledger.hold(0, &key, 2, [2; 32]), Err(Anomaly::Shrunk { from: 3, to: 2, .. })));
         let unknown = ("d".to_owned(), [7; 16]);
-        assert!(matches!(ledger.hold(0, &unknown, 1, [7; 32]), Err(Wrong::Foreign { .. })));
+        assert!(matches!(ledger.hold(0, &unknown, 1, [7; 32]), Err(Anomaly::Foreign { .. })));
     }
 
     #[test]
@@ -422,8 +420,8 @@ mod tests {
             dependencies: on.iter().map(|on| hash(*on)).collect(),
             ..change(seq)
         };
-        ledger.born(&key, &on(1, 21, &[1]), 1, 1);
-        ledger.born(&key, &on(2, 22, &[21, 3]), 1, 2);
+        ledger.created(&key, &on(1, 21, &[1]), 1, 1);
+        ledger.created(&key, &on(2, 22, &[21, 3]), 1, 2);
         assert_eq!(ledger.dropped("d", &[hash(21)], &[hash(22)]), None, "built on");
         assert_eq!(ledger.dropped("d", &[hash(21)], &[hash(21), hash(3)]), None, "still there");
         assert_eq!(ledger.dropped("d", &[hash(22)], &[hash(21)]), Some(hash(22)), "set back");
@@ -436,7 +434,7 @@ mod tests {
     fn the_same_change_in_two_documents_is_two_changes() {
         let (mut ledger, _) = ledger();
         let key = ("e".to_owned(), [1; 16]);
-        assert_eq!(ledger.born(&key, &change(1), 0, 4), None);
+        assert_eq!(ledger.created(&key, &change(1), 0, 4), None);
         assert_eq!((ledger.acknowledged(), ledger.missing(1)), (3, 2));
         ledger.acknowledge("e", &[1; 32], 5);
         assert_eq!((ledger.acknowledged(), ledger.missing(1)), (4, 3));

@@ -4,7 +4,7 @@ use ed25519_dalek::{Signature, VerifyingKey};
 
 use super::Finding;
 use super::Property;
-use crate::checks::oracle::anomaly::Wrong;
+use crate::checks::oracle::anomaly::Anomaly;
 use crate::checks::oracle::chunk::Change;
 
 /// The purpose for which a node stores a delta.
@@ -99,8 +99,8 @@ pub fn accepted(node: usize, document: &str, author: usize, seq: u64) -> Finding
 }
 
 /// Reports a change that no node in the fleet made, honest or hostile.
-pub fn foreign(node: usize, wrong: &Wrong) -> Option<Finding> {
-    let Wrong::Foreign { document } = wrong else { return None };
+pub fn foreign(node: usize, wrong: &Anomaly) -> Option<Finding> {
+    let Anomaly::Foreign { document } = wrong else { return None };
     Some(
         Finding::at(Property::Authenticity, node, "shows a change that its claimed author never made")
             .in_document(document),
@@ -147,8 +147,8 @@ mod tests {
             (accepted.property, accepted.node, accepted.other),
             (Property::Authenticity, Some(3), Some(1))
         );
-        assert!(foreign(0, &Wrong::Foreign { document: "d".into() }).is_some());
-        assert_eq!(foreign(0, &Wrong::Shrunk { document: "d".into(), from: 2, to: 1 }), None);
+        assert!(foreign(0, &Anomaly::Foreign { document: "d".into() }).is_some());
+        assert_eq!(foreign(0, &Anomaly::Shrunk { document: "d".into(), from: 2, to: 1 }), None);
     }
 
     #[test]

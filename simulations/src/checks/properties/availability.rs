@@ -9,8 +9,7 @@ pub const ANSWER_WITHIN: u64 = 5_000_000;
 
 /// The outcome of a local write request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(alias = "outcome")]
-pub struct Fared {
+pub struct RequestOutcome {
     /// The node that received it.
     pub node: usize,
     /// Its latency in microseconds, or the time so far if it is unanswered.
@@ -22,7 +21,7 @@ pub struct Fared {
 }
 
 /// Checks that an unimpaired node accepted a write in time.
-pub fn check(fared: &Fared) -> Option<Finding> {
+pub fn check(fared: &RequestOutcome) -> Option<Finding> {
     if fared.harmed {
         return None;
     }
@@ -49,12 +48,12 @@ mod tests {
 
     #[test]
     fn a_refusal_or_silence_of_a_sound_node_is_found() {
-        let fared = Fared { node: 0, took: 1_000, refused: None, harmed: false };
+        let fared = RequestOutcome { node: 0, took: 1_000, refused: None, harmed: false };
         assert_eq!(check(&fared), None);
-        let refused = Fared { refused: Some("too many".into()), ..fared.clone() };
+        let refused = RequestOutcome { refused: Some("too many".into()), ..fared.clone() };
         assert!(check(&refused).is_some());
-        assert_eq!(check(&Fared { harmed: true, ..refused }), None);
-        assert!(check(&Fared { took: ANSWER_WITHIN + 1, ..fared }).is_some());
+        assert_eq!(check(&RequestOutcome { harmed: true, ..refused }), None);
+        assert!(check(&RequestOutcome { took: ANSWER_WITHIN + 1, ..fared }).is_some());
     }
 
     #[test]

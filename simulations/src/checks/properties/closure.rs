@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 
 use super::Finding;
 use super::Property;
-use crate::checks::oracle::anomaly::Wrong;
+use crate::checks::oracle::anomaly::Anomaly;
 use crate::checks::oracle::chunk::Change;
 
 /// Reports a newly arrived change for which the node lacks a dependency.
-#[doc(alias = "missing dependency")]
-pub fn bare(node: usize, wrong: &Wrong) -> Option<Finding> {
-    let Wrong::Bare { document, seq } = wrong else { return None };
+pub fn missing_dependency(node: usize, wrong: &Anomaly) -> Option<Finding> {
+    let Anomaly::Bare { document, seq } = wrong else { return None };
     let words = format!("stored an actor's change {seq} without its dependencies");
     Some(Finding::at(Property::CausalClosure, node, words).in_document(document))
 }
@@ -42,7 +41,7 @@ mod tests {
         };
         assert_eq!(check(0, "d", &[change(1, &[]), change(2, &[1])]), []);
         assert_eq!(check(0, "d", &[change(1, &[]), change(2, &[3])]).len(), 1);
-        assert!(bare(0, &Wrong::Bare { document: "d".into(), seq: 2 }).is_some());
-        assert_eq!(bare(0, &Wrong::Foreign { document: "d".into() }), None);
+        assert!(missing_dependency(0, &Anomaly::Bare { document: "d".into(), seq: 2 }).is_some());
+        assert_eq!(missing_dependency(0, &Anomaly::Foreign { document: "d".into() }), None);
     }
 }

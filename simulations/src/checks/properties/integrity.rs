@@ -2,7 +2,7 @@
 
 use super::Finding;
 use super::Property;
-use crate::checks::oracle::anomaly::Wrong;
+use crate::checks::oracle::anomaly::Anomaly;
 
 /// One actor's frontier row and stored changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,9 +36,8 @@ pub fn check(row: &Row) -> Option<Finding> {
 }
 
 /// Reports a node whose frontier includes a change of its own that is not in its store.
-#[doc(alias = "missing change")]
-pub fn hollow(node: usize, wrong: &Wrong) -> Option<Finding> {
-    let Wrong::Hollow { document, seq } = wrong else { return None };
+pub fn missing_change(node: usize, wrong: &Anomaly) -> Option<Finding> {
+    let Anomaly::Hollow { document, seq } = wrong else { return None };
     let words = format!("claims its own change {seq}, but does not store it");
     Some(Finding::at(Property::StoreIntegrity, node, words).in_document(document))
 }
@@ -65,8 +64,8 @@ mod tests {
         assert!(check(&Row { stored: Ok(vec![(2, [2; 32])]), ..row.clone() }).is_some());
         assert!(check(&Row { tip: (2, [3; 32]), ..row.clone() }).is_some());
         assert!(check(&Row { stored: Err("torn".into()), ..row }).is_some());
-        assert!(hollow(0, &Wrong::Hollow { document: "d".into(), seq: 3 }).is_some());
-        assert_eq!(hollow(0, &Wrong::Foreign { document: "d".into() }), None);
+        assert!(missing_change(0, &Anomaly::Hollow { document: "d".into(), seq: 3 }).is_some());
+        assert_eq!(missing_change(0, &Anomaly::Foreign { document: "d".into() }), None);
         assert!(check_start(0, false, "torn").is_some());
         assert_eq!(check_start(0, true, "rot"), None);
     }

@@ -28,8 +28,7 @@ pub fn check_progress(progress: &Progress) -> Option<Finding> {
 
 /// The impact on honest nodes at the end of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(alias = "impact")]
-pub struct Despite {
+pub struct Impact {
     /// True if any node was hostile.
     pub harm: bool,
     /// Acknowledged writes that were never delivered, counted as (honest node, write) pairs.
@@ -39,7 +38,7 @@ pub struct Despite {
 }
 
 /// Checks that hostile nodes blocked no honest write, and that no honest node was penalised.
-pub fn check(despite: &Despite) -> Vec<Finding> {
+pub fn check(despite: &Impact) -> Vec<Finding> {
     let kept_away =
         || format!("{} deliveries of honest writes were blocked by hostile nodes", despite.missing);
     let missing =
@@ -57,15 +56,15 @@ mod tests {
 
     #[test]
     fn writes_blocked_by_a_hostile_node_are_found() {
-        let despite = Despite { harm: true, missing: 0, charged: Vec::new() };
+        let despite = Impact { harm: true, missing: 0, charged: Vec::new() };
         assert_eq!(check(&despite), []);
-        assert_eq!(check(&Despite { missing: 3, ..despite.clone() }).len(), 1);
-        assert_eq!(check(&Despite { missing: 3, harm: false, ..despite }), []);
+        assert_eq!(check(&Impact { missing: 3, ..despite.clone() }).len(), 1);
+        assert_eq!(check(&Impact { missing: 3, harm: false, ..despite }), []);
     }
 
     #[test]
     fn an_honest_node_charged_by_another_is_found() {
-        let despite = Despite { harm: false, missing: 0, charged: vec![(2, 0, 1)] };
+        let despite = Impact { harm: false, missing: 0, charged: vec![(2, 0, 1)] };
         assert_eq!(check(&despite)[0].node, Some(0));
     }
 

@@ -23,8 +23,7 @@ pub fn check(node: usize, misbehaved: &Misbehaved) -> Finding {
 }
 
 /// Reports a livelock: events keep occurring while virtual time does not advance.
-#[doc(alias = "livelock")]
-pub fn stands_still(at: u64) -> Finding {
+pub fn livelock(at: u64) -> Finding {
     Finding::fleet(Property::NoPanic, format!("livelock at {at} µs: virtual time does not advance"))
 }
 
@@ -36,6 +35,6 @@ mod tests {
     fn a_panic_is_reported_with_its_message() {
         assert!(check(3, &Misbehaved::Panicked("overflow".into())).words.contains("overflow"));
         assert_eq!(check(3, &Misbehaved::Spins).node, Some(3));
-        assert_eq!(stands_still(7).property, Property::NoPanic);
+        assert_eq!(livelock(7).property, Property::NoPanic);
     }
 }

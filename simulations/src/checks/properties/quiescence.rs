@@ -15,8 +15,7 @@ const HEARTBEAT_COPIES: u64 = 12;
 
 /// Traffic limit per node in the first idle minutes, in bytes per second. Heartbeats have not backed off yet, and each
 /// node forwards every member's heartbeat to its neighbours.
-#[doc(alias = "heartbeat")]
-pub fn lively_bytes_max(nodes: u64) -> u64 {
+pub fn heartbeat_bytes_max(nodes: u64) -> u64 {
     nodes.min(HEARTBEAT_MEMBERS) * HEARTBEAT_COPIES.min(nodes.saturating_sub(1)) * HEARTBEAT_BYTES
         / HEARTBEAT_SECONDS
 }
@@ -55,7 +54,7 @@ pub struct Idle {
 
 /// Traffic limit per member of one space, in bytes per second, after `rested` idle seconds.
 pub(crate) fn idle_bytes_max(members: u64, rested: u64) -> u64 {
-    if rested >= IDLE_SECONDS { IDLE_BYTES_MAX } else { lively_bytes_max(members) }
+    if rested >= IDLE_SECONDS { IDLE_BYTES_MAX } else { heartbeat_bytes_max(members) }
 }
 
 /// Checks idle traffic against its limit.
@@ -83,7 +82,7 @@ pub struct Heal {
 
 /// Checks that traffic after the heal was proportionate to the missing data.
 pub fn check_heal(heal: &Heal) -> Option<Finding> {
-    let idle = lively_bytes_max(heal.nodes) * heal.seconds * heal.nodes;
+    let idle = heartbeat_bytes_max(heal.nodes) * heal.seconds * heal.nodes;
     let most = idle + STORM_FACTOR * heal.lacking + STORM_BYTES_PER_PAIR * heal.pairs;
     let words = format!(
         "{} bytes were sent after the heal for {} bytes that nodes lacked (limit {most})",
@@ -94,8 +93,7 @@ pub fn check_heal(heal: &Heal) -> Option<Finding> {
 
 /// Fleet activity in a time window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(alias = "activity")]
-pub struct Talk {
+pub struct Activity {
     /// Number of simulator events.
     pub events: u64,
     /// Length of the window in seconds.
@@ -107,8 +105,8 @@ pub struct Talk {
 }
 
 /// Detects a message storm, which ends the run.
-pub fn storm(talk: &Talk) -> Option<Finding> {
-    let Talk { events, seconds, nodes, writes } = *talk;
+pub fn storm(talk: &Activity) -> Option<Finding> {
+    let Activity { events, seconds, nodes, writes } = *talk;
     let most = (STORM_EVENTS_MAX * seconds + STORM_EVENTS_PER_WRITE * writes) * nodes;
     let words = || format!("{events} events within {seconds} s: a message storm");
     (events > most).then(|| Finding::fleet(Property::Quiescence, words()))
@@ -120,7 +118,7 @@ mod tests {
 
     #[test]
     fn excess_idle_traffic_is_found() {
-        let idle = Idle { bytes: 30 * 10 * lively_bytes_max(10), seconds: 30, nodes: 10, rested: 30 };
+        let idle = Idle { bytes: 30 * 10 * heartbeat_bytes_max(10), seconds: 30, nodes: 10, rested: 30 };
         assert_eq!(check(&idle), None);
         assert!(check(&Idle { bytes: idle.bytes * 2, ..idle }).is_some());
         assert!(check(&Idle { rested: 300, ..idle }).is_some(), "by then it is calm");
@@ -129,9 +127,9 @@ mod tests {
 
     #[test]
     fn a_message_storm_is_distinguished_from_a_heavy_workload() {
-        let talk = Talk { events: 600_000, seconds: 10, nodes: 10, writes: 5_000 };
+        let talk = Activity { events: 600_000, seconds: 10, nodes: 10, writes: 5_000 };
         assert_eq!(storm(&talk), None);
-        assert!(storm(&Talk { writes: 50, ..talk }).is_some());
+        assert!(storm(&Activity { writes: 50, ..talk }).is_some());
     }
 
     #[test]

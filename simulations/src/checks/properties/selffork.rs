@@ -5,11 +5,11 @@
 
 use super::Finding;
 use super::Property;
-use crate::checks::oracle::anomaly::Wrong;
+use crate::checks::oracle::anomaly::Anomaly;
 
 /// Reports a fork observed at `seen_at` if its author is honest.
-pub fn check(seen_at: usize, wrong: &Wrong, is_honest: impl Fn(usize) -> bool) -> Option<Finding> {
-    let Wrong::Forked { author, document, seq, .. } = wrong else { return None };
+pub fn check(seen_at: usize, wrong: &Anomaly, is_honest: impl Fn(usize) -> bool) -> Option<Finding> {
+    let Anomaly::Forked { author, document, seq, .. } = wrong else { return None };
     is_honest(*author).then(|| {
         let words =
             format!("{{other}} made two different changes with the same actor and sequence number {seq}");
@@ -23,9 +23,9 @@ mod tests {
 
     #[test]
     fn a_fork_of_an_honest_author_is_found() {
-        let fork = Wrong::Forked { author: 2, actor: None, document: "d".into(), seq: 7 };
+        let fork = Anomaly::Forked { author: 2, actor: None, document: "d".into(), seq: 7 };
         assert!(check(0, &fork, |author| author == 2).is_some());
         assert_eq!(check(0, &fork, |_| false), None);
-        assert_eq!(check(0, &Wrong::Foreign { document: "d".into() }, |_| true), None);
+        assert_eq!(check(0, &Anomaly::Foreign { document: "d".into() }, |_| true), None);
     }
 }

@@ -2,11 +2,11 @@
 
 use super::Finding;
 use super::Property;
-use crate::checks::oracle::anomaly::Wrong;
+use crate::checks::oracle::anomaly::Anomaly;
 
 /// Reports a frontier that moved backwards.
-pub fn monotonic(node: usize, wrong: &Wrong) -> Option<Finding> {
-    let Wrong::Shrunk { document, from, to } = wrong else { return None };
+pub fn monotonic(node: usize, wrong: &Anomaly) -> Option<Finding> {
+    let Anomaly::Shrunk { document, from, to } = wrong else { return None };
     let words = format!("held {from} changes of an actor and holds {to} now");
     Some(Finding::at(Property::SessionGuarantees, node, words).in_document(document))
 }
@@ -29,9 +29,9 @@ mod tests {
 
     #[test]
     fn a_node_that_forgets_or_hides_its_own_write_is_found() {
-        let shrunk = Wrong::Shrunk { document: "d".into(), from: 4, to: 3 };
+        let shrunk = Anomaly::Shrunk { document: "d".into(), from: 4, to: 3 };
         assert!(monotonic(1, &shrunk).is_some());
-        assert_eq!(monotonic(1, &Wrong::Foreign { document: "d".into() }), None);
+        assert_eq!(monotonic(1, &Anomaly::Foreign { document: "d".into() }), None);
         assert!(own_write(1, "d", false).is_some());
         assert_eq!(own_write(1, "d", true), None);
         assert!(monotonic_heads(1, "d", true).is_some());

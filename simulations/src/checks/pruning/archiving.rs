@@ -2,7 +2,7 @@
 
 use starling_crdt::replica::IncidentKind;
 use starling_crdt::store::tables::OVERDUE;
-use starling_crdt::view::KeptOut;
+use starling_crdt::view::QuarantinedChange;
 
 use super::Pruning;
 use super::erased::check_settling;
@@ -118,7 +118,7 @@ pub(crate) fn note_incident(
     checked
 }
 
-fn note_hidden(fleet: &mut Fleet<'_>, node: usize, document: usize, hidden: &[KeptOut]) {
+fn note_hidden(fleet: &mut Fleet<'_>, node: usize, document: usize, hidden: &[QuarantinedChange]) {
     if hidden.is_empty() {
         return;
     }

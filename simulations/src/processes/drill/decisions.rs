@@ -28,7 +28,7 @@ use super::traffic::INTERVAL;
 use super::{Halt, repairs};
 use crate::checks::properties::Finding;
 use crate::checks::properties::Property;
-use crate::scenario::rng::Draws;
+use crate::scenario::rng::RandomStream;
 use crate::world::queue::{SECOND, Time};
 
 /// A quarantine that stays the same for this long waits for a person.
@@ -99,7 +99,7 @@ pub(super) async fn decide(
     agreement: &Agreement,
     documents: &mut Documents,
     space: usize,
-    draws: &mut Draws,
+    draws: &mut RandomStream,
 ) -> Result<BTreeSet<String>, Halt> {
     let mut settled = Settled::read(site, agreement, space, QUIET).await?;
     documents.judge(site, agreement, &settled, Stage::Merged).await?;

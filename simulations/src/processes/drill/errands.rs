@@ -237,7 +237,7 @@ pub(super) async fn host_guest(
         };
         agreement.until(node, "lists a revoked guest", lists).await?;
     }
-    let cut = site.disconnect(crate::world::partition::Hearing::Alone, &[vec![by]]);
+    let cut = site.disconnect(crate::world::partition::Reachability::Alone, &[vec![by]]);
     site.start(guest).await?;
     site.run(guest, &["put", "unsent", "{\"sold\":1}"]).await?;
     site.reconnect(cut);

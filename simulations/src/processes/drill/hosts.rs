@@ -9,8 +9,8 @@
 //!
 //! The *roster* is the expected membership. *Intruders* are processes that run with a removed key or a closed secret. A
 //! *hub* is a host that is not behind NAT, and with *sites* every other host has a space of its own. A host is
-//! *unaware* while it is isolated with a restored or empty directory. `Hearing::Alone` cuts each listed host off from
-//! all others, and `Hearing::Apart` separates the listed groups.
+//! *unaware* while it is isolated with a restored or empty directory. `Reachability::Alone` cuts each listed host off from
+//! all others, and `Reachability::Apart` separates the listed groups.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,7 +31,7 @@ use crate::checks::properties::Property;
 use crate::checks::properties::recovery;
 use crate::processes::fleet::Outage;
 use crate::scenario::drill::{Kind, Step};
-use crate::world::partition::Hearing;
+use crate::world::partition::Reachability;
 use crate::world::queue::Time;
 
 const ROTATE: [&str; 2] = ["id", "rotate"];
@@ -250,7 +250,7 @@ impl<'a> Hosts<'a> {
                 return self.start_with_new_key(on).await;
             }
         }
-        let cut = self.site.disconnect(Hearing::Alone, &[vec![on]]);
+        let cut = self.site.disconnect(Reachability::Alone, &[vec![on]]);
         self.site.start(on).await?;
         if step.kind == Kind::Restore {
             self.check_waits(on, &saved).await;
@@ -328,7 +328,7 @@ impl<'a> Hosts<'a> {
             lost.push(self.prepare_replacement(Step { on, ..step }).await?);
         }
         let others = Vec::from_iter(self.agreement.roster.keys.keys().copied());
-        let cut = self.site.disconnect(Hearing::Apart, &[pair.clone(), others]);
+        let cut = self.site.disconnect(Reachability::Apart, &[pair.clone(), others]);
         for &on in &pair {
             self.site.start(on).await?;
         }
@@ -372,7 +372,7 @@ impl<'a> Hosts<'a> {
         admin::supply(&mut self.site, &self.agreement, on, by).await?;
         if is_spare {
             self.site.install(on, &self.site.secrets.first)?;
-            let cut = self.site.disconnect(Hearing::Alone, &[vec![on]]);
+            let cut = self.site.disconnect(Reachability::Alone, &[vec![on]]);
             self.site.start(on).await?;
             self.site.stop(on, Outage::Stop).await?;
             self.site.reconnect(cut);
@@ -402,8 +402,12 @@ impl<'a> Hosts<'a> {
     /// Starts a new host. A hub takes its first write while only stolen hosts can reach it.
     async fn start_replacement(&mut self, on: usize) -> Result<(), Halt> {
         let others = Vec::from_iter(self.agreement.roster.keys.keys().copied());
-        let cut =
-            self.site.fleet.hubs().contains(&on).then(|| self.site.disconnect(Hearing::Alone, &[others]));
+        let cut = self
+            .site
+            .fleet
+            .hubs()
+            .contains(&on)
+            .then(|| self.site.disconnect(Reachability::Alone, &[others]));
         self.site.start(on).await?;
         if let Some(cut) = cut {
             // With sites, a new hub's secrets can be older than a shop's revocation.

@@ -31,7 +31,7 @@ use crate::processes::judge::Observed;
 use crate::record::Violation;
 use crate::scenario::drill::{Arrival, Kind, Rules, State, Step};
 use crate::scenario::{Role, Scenario, Span};
-use crate::world::partition::Hearing;
+use crate::world::partition::Reachability;
 use crate::world::queue::Time;
 
 /// The procedures that can end without an effect, and so count themselves.
@@ -353,7 +353,7 @@ impl<'a> Operator<'a> {
             .copied()
             .filter(|host| !isolated.contains(host))
             .collect();
-        self.cut = hosts.site.disconnect(Hearing::Apart, &[isolated.clone(), main]);
+        self.cut = hosts.site.disconnect(Reachability::Apart, &[isolated.clone(), main]);
         hosts.agreement.partition = Some(Partition { isolated, state });
         self.documents.isolate(&versions);
         self.has_amended_apart = false;

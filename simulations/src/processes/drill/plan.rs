@@ -4,7 +4,7 @@
 //! plan stays possible. Upgrades from an earlier release, and the rounds of `rounds.rs`, are added last.
 
 use crate::scenario::drill::{self, Kind, Step};
-use crate::scenario::rng::{Chance, Draws, Purpose};
+use crate::scenario::rng::{Purpose, RandomSource, RandomStream};
 use crate::scenario::{Role, Scenario, Span};
 
 /// The kinds to draw from. Those that combine with most others appear twice.
@@ -34,7 +34,7 @@ pub(super) struct Upgrade;
 /// Every step, in order.
 pub(super) fn steps(scenario: &Scenario, seed: u64, upgrade: Option<Upgrade>) -> Vec<Step> {
     let mut steps: Vec<Step> = drill::scripted(scenario).into_iter().map(|(_, step)| step).collect();
-    let mut draws = Chance::new(seed).stream(Purpose::Fault, STREAM, 0);
+    let mut draws = RandomSource::new(seed).stream(Purpose::Fault, STREAM, 0);
     let actions = scenario.random.as_ref().map_or(0, |random| random.actions);
     let forgets = scenario.random.as_ref().is_some_and(|random| random.forgets);
     let forgetting = [Kind::Retain, Kind::Erase].into_iter().filter(|_| forgets).map(Some);
@@ -56,7 +56,7 @@ pub(super) fn steps(scenario: &Scenario, seed: u64, upgrade: Option<Upgrade>) ->
 }
 
 /// One action, of a random kind unless one is given, after the backup or copy that it needs.
-fn draw(scenario: &Scenario, kind: Option<Kind>, draws: &mut Draws) -> Vec<Step> {
+fn draw(scenario: &Scenario, kind: Option<Kind>, draws: &mut RandomStream) -> Vec<Step> {
     // An admin's statements are what a stale store can undo, so admins are chosen twice as often.
     let nodes = scenario.nodes();
     let admins = (0..nodes.len()).filter(|node| nodes[*node].group.role == Role::Admin);
@@ -82,7 +82,7 @@ fn draw(scenario: &Scenario, kind: Option<Kind>, draws: &mut Draws) -> Vec<Step>
 
 /// Upgrades a host at a random time, but before any procedure runs on it: those of the old release are not under test.
 /// Its backups may still be old.
-fn add_upgrade(steps: &mut Vec<Step>, node: usize, scenario: &Scenario, draws: &mut Draws) {
+fn add_upgrade(steps: &mut Vec<Step>, node: usize, scenario: &Scenario, draws: &mut RandomStream) {
     if steps.iter().any(|step| (step.kind, step.on) == (Kind::Upgrade, node)) {
         return;
     }

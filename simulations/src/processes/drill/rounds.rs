@@ -19,7 +19,7 @@ use crate::scenario::drill::Kind::{
     Undo,
 };
 use crate::scenario::drill::{Arrival, DOCUMENTS, Kind, Rules, State, Step};
-use crate::scenario::rng::{Chance, Draws, Purpose};
+use crate::scenario::rng::{Purpose, RandomSource, RandomStream};
 use crate::scenario::{Scenario, Span};
 
 /// The key of the random stream. Random actions use `1 << 41`.
@@ -68,7 +68,7 @@ const ATTEMPTS_MAX: usize = 20;
 struct Rounds<'a> {
     steps: &'a mut Vec<Step>,
     rules: Rules,
-    draws: Draws,
+    draws: RandomStream,
     at: Span,
     hubs: Vec<usize>,
     hosts: usize,
@@ -90,7 +90,7 @@ pub(super) fn add(steps: &mut Vec<Step>, scenario: &Scenario, seed: u64, upgrade
     let hosts = behind_nat.len();
     let hubs = Vec::from_iter((0..behind_nat.len()).filter(|host| !behind_nat[*host]));
     let spaces = 1 + if scenario.sites { hosts - hubs.len() } else { 0 };
-    let draws = Chance::new(seed).stream(Purpose::Fault, STREAM, 0);
+    let draws = RandomSource::new(seed).stream(Purpose::Fault, STREAM, 0);
     // Rounds run beside the workload, if there is one.
     let at = if scenario.workload.rate > 0.0 {
         steps.last().map_or(Span(0), |last| last.at)

@@ -28,7 +28,7 @@ use crate::processes::sandbox::Sandbox;
 use crate::processes::{Binaries, ProcessError};
 use crate::scenario::{Role, Scenario};
 use crate::world::founding::{DOCUMENT_FIRST, document_name};
-use crate::world::partition::{Cut, Hearing};
+use crate::world::partition::{Cut, Reachability};
 
 /// Timeout of one command. None of them waits for longer than a sync in each space.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
@@ -385,7 +385,7 @@ impl<'a> Site<'a> {
     }
 
     /// Starts a partition, which lasts until the returned handle is passed to [`Site::reconnect`].
-    pub(super) fn disconnect(&self, hearing: Hearing, sides: &[Vec<usize>]) -> u64 {
+    pub(super) fn disconnect(&self, hearing: Reachability, sides: &[Vec<usize>]) -> u64 {
         self.fleet.network().change(|reach| reach.cut(Cut::new(usize::MAX, hearing, sides)))
     }
 

@@ -11,7 +11,7 @@ use super::Halt;
 use super::model::{Atom, Content, Edit, Place};
 use super::site::{Output, Site};
 use crate::scenario::drill::{Kind, Step};
-use crate::scenario::rng::Draws;
+use crate::scenario::rng::RandomStream;
 
 /// The argument by which `undo` finds a write.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub(super) struct Writer<'a> {
     present: Option<&'a Value>,
     /// The number of the latest unique value.
     number: &'a mut u64,
-    draws: Draws,
+    draws: RandomStream,
 }
 
 impl<'a> Writer<'a> {

@@ -9,8 +9,8 @@ use crate::processes::proxy::Network;
 use crate::processes::timeline::Action;
 use crate::scenario::Span;
 use crate::scenario::network::Latency;
-use crate::world::link::Added;
-use crate::world::partition::{Cut, Hearing};
+use crate::world::link::Impairment;
+use crate::world::partition::{Cut, Reachability};
 use crate::world::reach::Scope;
 
 /// The fault index of a fault that is not in the scenario.
@@ -34,7 +34,7 @@ impl Links {
     }
 
     pub(super) fn cut(&mut self, pair: Pair) {
-        let cut = Cut::new(REQUESTED, Hearing::Apart, &[vec![pair.0], vec![pair.1]]);
+        let cut = Cut::new(REQUESTED, Reachability::Apart, &[vec![pair.0], vec![pair.1]]);
         self.cuts.entry(pair).or_insert_with(|| self.network.change(|reach| reach.cut(cut)));
     }
 
@@ -44,7 +44,7 @@ impl Links {
             self.network.change(|reach| reach.take(handle));
         }
         if !delay.is_zero() {
-            let added = Added::Slow(Latency::Constant { mean: Span(delay.as_micros() as u64) });
+            let added = Impairment::Slow(Latency::Constant { mean: Span(delay.as_micros() as u64) });
             let handle = self
                 .network
                 .change(|reach| reach.add(REQUESTED, Scope::Between([vec![pair.0], vec![pair.1]]), added));

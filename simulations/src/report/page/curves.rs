@@ -74,7 +74,7 @@ fn propagation(record: &RunRecord, out: &mut String) {
         label: format!("{:.0} % within {}", point.share * 100.0, formatting::time(point.us)),
     });
     let mut caption =
-        format!("Time from a write to another node, over {}", formatting::several(all.arrivals, "arrival"));
+        format!("Time from a write to another node, over {}", formatting::pluralise(all.arrivals, "arrival"));
     let _ = write!(
         caption,
         "{}.",

@@ -122,15 +122,15 @@ fn coloured(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{Band, Release};
+    use crate::record::{PartitionSpan, Release};
 
     fn record(bands: &[(u64, u64, &[&[u32]])]) -> RunRecord {
-        let band = |(from_us, to_us, sides): &(u64, u64, &[&[u32]])| Band {
+        let band = |(from_us, to_us, sides): &(u64, u64, &[&[u32]])| PartitionSpan {
             releases: Vec::new(),
             from_us: *from_us,
             to_us: *to_us,
             sides: sides.iter().map(|side| side.to_vec()).collect(),
-            ..Band::default()
+            ..PartitionSpan::default()
         };
         RunRecord { bands: bands.iter().map(band).collect(), ..RunRecord::default() }
     }
@@ -174,7 +174,12 @@ mod tests {
     #[test]
     fn a_staged_heal_ends_each_stretch_when_its_links_return() {
         let releases = [(0, 10), (1, 20), (2, 30)].map(|(node, at_us)| Release { node, at_us }).to_vec();
-        let band = Band { to_us: 40, sides: vec![vec![0], vec![1], vec![2]], releases, ..Band::default() };
+        let band = PartitionSpan {
+            to_us: 40,
+            sides: vec![vec![0], vec![1], vec![2]],
+            releases,
+            ..PartitionSpan::default()
+        };
         let found = stretches(&RunRecord { bands: vec![band], ..RunRecord::default() }, &[0, 1, 2]);
         assert_eq!(Vec::from_iter(found.iter().map(|it| (it.row, it.to_us))), [(0, 10), (1, 20), (2, 20)]);
     }

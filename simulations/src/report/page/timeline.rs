@@ -113,11 +113,11 @@ fn fired(record: &RunRecord, index: usize, y: f64, time: TimeAxis, out: &mut Str
     let (x, anchor, width) =
         if is_inside { (left + 14.0, "start", right - left - 28.0) } else { (x, anchor, width) };
     // The row label already shows the kind. The description goes before the count, because the end may be truncated.
-    let what = descriptions::what(record, fault);
+    let what = descriptions::describe_fault(record, fault);
     let (class, caption) = match fault.fired {
         0 => ("did never", format!("never fired · {what}")),
         _ if fault.is_action() => ("label", what),
-        _ => ("did", format!("{what} · {}", descriptions::did(fault))),
+        _ => ("did", format!("{what} · {}", descriptions::fault_effect(fault))),
     };
     let caption = shortened(&caption, (width / LETTER) as usize);
     let _ = write!(

@@ -10,7 +10,7 @@ use crate::scenario::rng::Purpose;
 use crate::world::disk::Disk;
 use crate::world::faults::churn_delay;
 use crate::world::link::ppm;
-use crate::world::process::Death;
+use crate::world::process::Termination;
 use crate::world::queue::SECOND;
 
 /// Disk operations in one small commit. A crash happens during a random one of them.
@@ -31,16 +31,16 @@ impl Run<'_> {
                 self.fleet.harm.begin(node);
                 self.fleet.faults[fault].fired += u64::from(self.fleet.world.pause(node));
             }
-            FaultKind::KillInIo { step } => self.kill(fault, node, *step, Death::Torn),
+            FaultKind::KillInIo { step } => self.kill(fault, node, *step, Termination::Torn),
             FaultKind::Crash | FaultKind::TornWrite => {
-                self.kill(fault, node, self.drawn_step(fault, time, node), Death::Torn);
+                self.kill(fault, node, self.drawn_step(fault, time, node), Termination::Torn);
             }
             FaultKind::LoseUnsynced => {
-                self.kill(fault, node, self.drawn_step(fault, time, node), Death::Unsynced);
+                self.kill(fault, node, self.drawn_step(fault, time, node), Termination::Unsynced);
             }
             FaultKind::Restart => {
                 self.fleet.harm.begin(node);
-                self.fleet.faults[fault].fired += u64::from(self.fleet.world.end(node, Death::InOrder));
+                self.fleet.faults[fault].fired += u64::from(self.fleet.world.end(node, Termination::InOrder));
             }
             FaultKind::Wipe => {
                 let empty = self.fleet.world.empty_disk(node);
@@ -76,7 +76,7 @@ impl Run<'_> {
             }
             FaultKind::Hostile { does } => {
                 self.fleet.oracle.hostile.insert(node);
-                self.fleet.world.turn(node, Some(*does));
+                self.fleet.world.set_hostile(node, Some(*does));
                 self.schedule(now, Agenda::Hostile { fault: Some(fault), time, node, round: 0 });
             }
             _ => {}
@@ -108,7 +108,7 @@ impl Run<'_> {
         self.fleet.world.clock_changed(node);
     }
 
-    fn kill(&mut self, fault: usize, node: usize, step: u64, death: Death) {
+    fn kill(&mut self, fault: usize, node: usize, step: u64, death: Termination) {
         self.fleet.harm.begin(node);
         if !self.fleet.world.node(node).runs() {
             return;
@@ -121,7 +121,7 @@ impl Run<'_> {
     /// Cuts a node's power if its kill is still waiting for a disk operation.
     pub(in crate::runner) fn kill_anyway(&mut self, fault: usize, node: usize) {
         if self.fleet.world.kill_pending(node) {
-            self.fleet.world.end(node, Death::Unsynced);
+            self.fleet.world.end(node, Termination::Unsynced);
             self.fleet.faults[fault].fired += 1;
             self.fleet.faults[fault].unmet += 1;
         }
@@ -130,7 +130,7 @@ impl Run<'_> {
     fn replace_disk(&mut self, fault: usize, node: usize, disk: Option<Disk>, reason: WaitReason) {
         self.fleet.harm.begin(node);
         let Some(disk) = disk else { return };
-        self.fleet.world.end(node, Death::Killed);
+        self.fleet.world.end(node, Termination::Killed);
         self.fleet.harm.destroyed.insert(node);
         self.fleet.world.replace_disk(node, disk);
         self.lose_copy(node, reason);
@@ -139,10 +139,10 @@ impl Run<'_> {
 
     fn flip_bits(&mut self, fault: usize, time: usize, node: usize, bits: u32) {
         self.fleet.harm.begin(node);
-        self.fleet.world.end(node, Death::Killed);
+        self.fleet.world.end(node, Termination::Killed);
         let counter = (node as u64) << 32 | time as u64;
         let mut draws = self.fleet.world.chance().stream(Purpose::Rot, fault as u64, counter);
-        if let Some(rotten) = self.fleet.world.node(node).disk.rotten(bits, &mut draws) {
+        if let Some(rotten) = self.fleet.world.node(node).disk.corrupted(bits, &mut draws) {
             self.fleet.harm.destroyed.insert(node);
             self.fleet.harm.unsound.insert(node);
             self.fleet.world.replace_disk(node, rotten);
@@ -162,7 +162,7 @@ impl Run<'_> {
             to_us: u64::MAX,
             nodes: vec![node as u32],
         });
-        self.fleet.faults[fault].fired += u64::from(self.fleet.world.end(node, Death::Killed));
+        self.fleet.faults[fault].fired += u64::from(self.fleet.world.end(node, Termination::Killed));
         let at = self.fleet.world.now()
             + churn_delay(&self.fleet.world.chance(), fault, node, 2 * round + 1, down.0);
         self.schedule(at, Agenda::ChurnUp { fault, time, node, round });
@@ -203,7 +203,7 @@ impl Run<'_> {
             FaultKind::ClockDrift { .. } => {
                 self.drift(node, self.fleet.plans.get(node).map_or(0.0, |plan| plan.group.clock.drift_ppm));
             }
-            FaultKind::Hostile { .. } => self.fleet.world.turn(node, None),
+            FaultKind::Hostile { .. } => self.fleet.world.set_hostile(node, None),
             kind if dies(kind) => {
                 // Carry out a kill that is still waiting for a disk operation.
                 self.kill_anyway(fault, node);

@@ -1,9 +1,9 @@
 //! Applies partition faults in a simulated run: cutting links, flapping, swizzle-clog and staged healing.
 //!
-//! In a swizzle-clog, nodes drop out one by one and return in another order. Each cut is recorded as a `Band` for the
+//! In a swizzle-clog, nodes drop out one by one and return in another order. Each cut is recorded as a `PartitionSpan` for the
 //! report.
 
-use crate::record::{Band, Release};
+use crate::record::{PartitionSpan, Release};
 use crate::runner::run::{Agenda, Run};
 use crate::runner::summarise::describe_occurrence;
 use crate::scenario::FaultKind;
@@ -65,7 +65,7 @@ impl Run<'_> {
 
     pub(in crate::runner) fn reconnect_now(&mut self, fault: usize, time: usize) {
         if let Some(handle) = self.injected.handles.remove(&(fault, time, usize::MAX)) {
-            self.fleet.world.mend(handle);
+            self.fleet.world.heal(handle);
         }
         self.close_bands(fault, None);
         self.end_if_complete(fault, time);
@@ -84,7 +84,7 @@ impl Run<'_> {
         }
         for node in nodes {
             if let Some(handle) = self.injected.handles.remove(&(fault, time, node)) {
-                self.fleet.world.mend(handle);
+                self.fleet.world.heal(handle);
             }
         }
         self.reconnect_now(fault, time);
@@ -100,7 +100,7 @@ impl Run<'_> {
     /// Reconnects an isolated node.
     pub(in crate::runner) fn reconnect_node(&mut self, fault: usize, time: usize, node: usize) {
         if let Some(handle) = self.injected.handles.remove(&(fault, time, node)) {
-            self.fleet.world.mend(handle);
+            self.fleet.world.heal(handle);
             self.close_bands(fault, Some(node));
             self.end_if_complete(fault, time);
         }
@@ -123,7 +123,7 @@ impl Run<'_> {
         let sides =
             sides.into_iter().map(|side| side.into_iter().map(|node| node as u32).collect()).collect();
         let from_us = self.fleet.world.now();
-        self.fleet.bands.push(Band {
+        self.fleet.bands.push(PartitionSpan {
             fault: fault as u32,
             from_us,
             to_us: u64::MAX,

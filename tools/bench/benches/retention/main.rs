@@ -168,12 +168,16 @@ fn step(
     clock: &Clock,
 ) -> Outcome<Vec<Input>> {
     let mut sent = Vec::new();
-    let screener = peer.replica.screener();
+    let validator = peer.replica.validator();
     for effect in node.replica.advance(clock.now(), inbox)? {
         match effect {
-            Output::Ask { id, body, .. } => sent.push(Input::asked(&screener, node.key, id, &body)),
-            Output::Answer { id, body, .. } => sent.push(Input::answered(&screener, node.key, id, &body)),
-            Output::Note(replica::Note::StoreFault { error }) => return Err(error.into()),
+            Output::SendRequest { id, body, .. } => {
+                sent.push(Input::request(&validator, node.key, id, &body))
+            }
+            Output::SendResponse { id, body, .. } => {
+                sent.push(Input::response(&validator, node.key, id, &body))
+            }
+            Output::LogEvent(replica::LogEvent::StoreFault { error }) => return Err(error.into()),
             _ => {}
         }
     }

@@ -30,9 +30,9 @@ fn an_address_that_never_answered_gets_a_few_attempts_for_each_piece_of_news() {
     let mut policy = knowing(1..2);
     policy.want(at(0.0), key(1), true);
     assert_eq!(failed_dials(&mut policy, 0.0, DAY).len(), 4);
-    policy.on_addresses(at(DAY), &mut rng(), key(1), &[address("moved:1")], AddressSource::Beacon);
+    policy.on_addresses(at(DAY), &mut rng(), key(1), &[address("moved:1")], AddressSource::Heartbeat);
     assert_eq!(failed_dials(&mut policy, DAY, 2.0 * DAY).len(), 4);
-    policy.on_addresses(at(2.0 * DAY), &mut rng(), key(1), &[address("moved:1")], AddressSource::Beacon);
+    policy.on_addresses(at(2.0 * DAY), &mut rng(), key(1), &[address("moved:1")], AddressSource::Heartbeat);
     assert_eq!(failed_dials(&mut policy, 2.0 * DAY, 3.0 * DAY).len(), 1, "a heartbeat");
     policy.want(at(3.0 * DAY), key(1), false);
     assert_eq!(failed_dials(&mut policy, 3.0 * DAY, 4.0 * DAY).len(), 4, "a return");

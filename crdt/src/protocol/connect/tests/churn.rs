@@ -55,7 +55,7 @@ fn a_running_member_displaces_an_absent_one_from_the_address_book() {
     let last = PEERS_KNOWN_MAX as u64;
     for number in 0..=last {
         policy.want(at(0.0), key(number), number < last);
-        learn(&mut policy, number, AddressSource::Beacon);
+        learn(&mut policy, number, AddressSource::Heartbeat);
     }
     assert_eq!(policy.addresses(key(last)).len(), 1);
 }

@@ -33,7 +33,7 @@ fn a_member_behind_nat_is_dialled_rarely_and_never_through_its_relay() {
     let mut rng = rng();
     let mut dials = 0;
     let announced = [address("/dns/hub/tcp/1/p2p/hub/p2p-circuit"), address("private:1")];
-    leaf.on_addresses(at(0.0), &mut rng, key(1), &announced, AddressSource::Beacon);
+    leaf.on_addresses(at(0.0), &mut rng, key(1), &announced, AddressSource::Heartbeat);
     assert_eq!(leaf.addresses(key(1)), announced[1..]);
     assert_eq!(leaf.routes(key(1)), announced);
     for moment in (0..4_000).map(|second| at(f64::from(second))) {
@@ -91,7 +91,7 @@ fn a_neighbours_private_address_is_not_dialled_for_peers_at_other_sites() {
     let both = [address("private:1"), address("public:1")];
     connect(&mut leaf, 0.0, 1);
     for (peer, count) in [(1, 1), (2, 1), (3, 2)] {
-        leaf.on_addresses(at(0.0), &mut rng(), key(peer), &both[..count], AddressSource::Beacon);
+        leaf.on_addresses(at(0.0), &mut rng(), key(peer), &both[..count], AddressSource::Heartbeat);
     }
     leaf.on_found(at(0.0), &mut rng(), key(1), &both);
     let peer = key(3);

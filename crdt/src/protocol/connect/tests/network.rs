@@ -84,7 +84,7 @@ impl Network {
             for there in &group {
                 let addresses = [address(&format!("node-{there}:1"))];
                 let peer = key(*there as u64);
-                let source = AddressSource::Beacon;
+                let source = AddressSource::Heartbeat;
                 self.nodes[*here].on_addresses(self.clock, &mut self.rng, peer, &addresses, source);
             }
         }

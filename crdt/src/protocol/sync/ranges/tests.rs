@@ -80,7 +80,7 @@ fn sums_per_bucket_find_the_same_differences_without_hashing_every_item() {
                 sum(&Vec::from_iter(items.item_terms(salt, range.start, range.end)))
             };
             assert_eq!(range.fingerprint, exact(&mine, range));
-            if let Some(RangeAnswer::Parts(parts)) = answer {
+            if let Some(RangeResponse::Parts(parts)) = answer {
                 let parts = parts.parts((range.start, range.end)).expect("tiles");
                 assert!(parts.into_iter().all(|part| part.fingerprint == exact(&theirs, part)));
             }
@@ -202,7 +202,7 @@ fn a_request_costs_only_the_items_in_its_ranges() {
 fn dishonest_responses_are_ignored() {
     let mine = items((0..10_000).map(|n| (n, 1)));
     let key = |byte: u8| ItemKey([byte; 16]);
-    let split = |cuts: &[u8]| RangeAnswer::Parts(Tiles::split(1, cuts.iter().map(|cut| (key(*cut), 1))));
+    let split = |cuts: &[u8]| RangeResponse::Parts(Tiles::split(1, cuts.iter().map(|cut| (key(*cut), 1))));
     let item = |byte: u8| OfferedItem { key: key(byte), seq: 9, hash: [0; 8] };
     let whole = RangeFingerprint { start: ItemKey::LOWEST, end: None, fingerprint: 1 };
     let mut rising: Vec<u8> = (1..9).collect();
@@ -214,9 +214,9 @@ fn dishonest_responses_are_ignored() {
         ("parts beyond the range", split(&rising[5..])),
         (
             "parts with a gap",
-            RangeAnswer::Parts(Tiles::of(&[RangeFingerprint { start: key(1), ..whole }]).unwrap()),
+            RangeResponse::Parts(Tiles::of(&[RangeFingerprint { start: key(1), ..whole }]).unwrap()),
         ),
-        ("items beyond the range", RangeAnswer::Items((100..150).map(item).collect())),
+        ("items beyond the range", RangeResponse::Items((100..150).map(item).collect())),
     ] {
         let mut run = Reconciliation::new(&mine, 1);
         assert_eq!(run.next_ranges().unwrap().ranges().len(), RANGE_PARTS);
@@ -243,7 +243,7 @@ fn endlessly_differing_parts_end_the_reconciliation() {
             let low = u128::from_be_bytes(range.start.0);
             let high = range.end.map_or(u128::MAX, |end| u128::from_be_bytes(end.0));
             let middle = ItemKey((low + (high - low) / 2).to_be_bytes());
-            Some(RangeAnswer::Parts(Tiles::split(9, std::iter::once((middle, 9)))))
+            Some(RangeResponse::Parts(Tiles::split(9, std::iter::once((middle, 9)))))
         };
         run.take_answers(&mine, asked.ranges().iter().map(halves).collect());
     }
@@ -261,7 +261,7 @@ fn parts_that_hardly_shrink_do_not_have_everything_hashed_again_and_again() {
         let mut split = |range: &RangeFingerprint| {
             held += mine.range(range.start, range.end).count();
             let (last, _) = mine.range(range.start, range.end).next_back()?;
-            Some(RangeAnswer::Parts(Tiles::split(9, std::iter::once((last, 9)))))
+            Some(RangeResponse::Parts(Tiles::split(9, std::iter::once((last, 9)))))
         };
         let answers = asked.ranges().iter().map(&mut split).collect();
         run.take_answers(&mine, answers);

@@ -22,12 +22,12 @@ use super::authorship::Authorship;
 use super::replay::Replay;
 use crate::base::id::{AuthorKey, ChangeHash, DocumentName};
 use crate::base::planted::is_planted;
-use crate::document::{Document, Fit, NotWritten, RULES, fits};
+use crate::document::{Document, Fit, NotWritten, VALIDATION_VERSION, fits};
 use crate::history::{DocumentHistory, StoredChange, changes_up_to, frontier};
 use crate::history::{Source, seqs};
 use crate::replica::authority::review::review;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::{Note, Refusal};
+use crate::replica::interface::output::{LogEvent, Refusal};
 use crate::replica::state::step::Step;
 use crate::store::Table;
 use crate::store::tables::{FORKED, NOT_REISSUED, QuarantineRecord, REISSUED};
@@ -159,7 +159,7 @@ fn reissue_pass(
         let row = outcome_row(&replay.describe(change), code, rows.get(&hash));
         step.transaction.put(Table::Quarantine, index.quarantined(document, hash), &row);
         if code == NOT_REISSUED {
-            step.note(Note::Quarantined {
+            step.note(LogEvent::Quarantined {
                 space: writer.space().id,
                 document: document.clone(),
                 change: hash,
@@ -226,6 +226,6 @@ fn outcome_row(values: &str, code: &str, old: Option<&QuarantineRecord>) -> Quar
         reason: format!("cut off by a fork and {result}: {values}"),
         code: Some(code.into()),
         since: old.and_then(|old| old.since),
-        rules: Some(RULES),
+        rules: Some(VALIDATION_VERSION),
     }
 }

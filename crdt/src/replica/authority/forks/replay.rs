@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::id::ChangeHash;
 use crate::document::{
-    Annotation, Annotations, Deed, Document, EditError, Fit, LocalChange, Matching, NotWritten, OnClash,
-    Pointer, Rewrite, SavedEdit, Telling, Told,
+    Annotation, Annotations, ChangeDescription, Document, EditError, Fit, LocalChange, Matching, NotWritten,
+    OnClash, OperationDescription, OperationKind, Pointer, Rewrite, SavedEdit,
 };
 use crate::history::chunk::ChangeChunk;
 use crate::history::{DocumentHistory, StoredChange};
@@ -38,8 +38,8 @@ impl Replay {
     ) -> Self {
         let mut by_place = BTreeMap::<Pointer, Vec<ChangeHash>>::new();
         for change in changes.iter().filter(|change| overwriters.contains(&change.chunk.hash)) {
-            for Told { pointer, deed, gone } in read_operations(&full, change).told {
-                if !gone && matches!(deed, Deed::Set(_) | Deed::Remove) {
+            for OperationDescription { pointer, deed, gone } in read_operations(&full, change).told {
+                if !gone && matches!(deed, OperationKind::Set(_) | OperationKind::Remove) {
                     by_place.entry(pointer).or_default().push(change.chunk.hash);
                 }
             }
@@ -91,14 +91,19 @@ impl Replay {
     }
 }
 
-fn read_operations(full_document: &Document, change: &StoredChange) -> Telling {
+fn read_operations(full_document: &Document, change: &StoredChange) -> ChangeDescription {
     if change.chunk.deletes() {
-        return Telling {
-            told: vec![Told { pointer: Pointer::root(), deed: Deed::Remove, gone: false }],
+        return ChangeDescription {
+            told: vec![OperationDescription {
+                pointer: Pointer::root(),
+                deed: OperationKind::Remove,
+                gone: false,
+            }],
             omitted: 0,
         };
     }
-    let read =
-        full_document.contains(&change.chunk.hash).then(|| full_document.tell(&[&change.bytes]).ok()?.pop());
-    read.flatten().unwrap_or(Telling { told: Vec::new(), omitted: change.chunk.ops as usize })
+    let read = full_document
+        .contains(&change.chunk.hash)
+        .then(|| full_document.describe(&[&change.bytes]).ok()?.pop());
+    read.flatten().unwrap_or(ChangeDescription { told: Vec::new(), omitted: change.chunk.ops as usize })
 }

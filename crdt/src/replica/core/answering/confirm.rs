@@ -9,16 +9,16 @@ use crate::base::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::base::planted::is_planted;
 use crate::base::time::Moment;
 use crate::history::Source;
-use crate::protocol::budget::{OverBudget, Usage};
 use crate::protocol::gossip::Frame;
 use crate::protocol::gossip::router::Routing;
+use crate::protocol::rate_limit::{RateLimited, Usage};
 use crate::protocol::sync::confirm::{
     Ack, Answer, ConfirmRequest, PushedAnswer, PushedRequest, REQUEST_DOCUMENTS_MAX, Signed,
 };
 use crate::protocol::sync::{DocumentHeads, Response};
 use crate::replica::core::{Core, SyncParts};
 use crate::replica::documents::loads::WriteError;
-use crate::replica::interface::output::{Note, Output, Reply, Verdict, store_error};
+use crate::replica::interface::output::{LogEvent, Output, Reply, Verdict, store_error};
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::{busy, not_admitted};
 use crate::replica::sync::waits::{Departure, Surroundings};
@@ -124,7 +124,7 @@ impl Core {
             let Some(space) = self.spaces.get_mut(&id) else { continue };
             for request in space.routes.take_unanswered() {
                 if let Err(error) = self.acknowledge(step, id, &request) {
-                    step.note(Note::StoreFault { error });
+                    step.note(LogEvent::StoreFault { error });
                 }
             }
         }
@@ -326,7 +326,7 @@ impl Core {
         id: SpaceId,
         document: &DocumentName,
         heads: &[ChangeHash],
-    ) -> Result<Result<bool, OverBudget>, StoreError> {
+    ) -> Result<Result<bool, RateLimited>, StoreError> {
         let Some(space) = self.spaces.get(&id) else { return Ok(Ok(false)) };
         if self.documents.history(&(space.index, document.clone())).is_none() {
             let known = step.transaction.value(Table::Documents, &space.index.document(document.as_str()))?;

@@ -7,18 +7,18 @@ use minicbor::bytes::ByteVec;
 use crate::base::codec;
 use crate::base::id::{AuthorKey, SpaceId};
 use crate::charter::JoinRequest;
-use crate::protocol::budget::{Offence, Usage};
-use crate::protocol::gossip::ScreenedRequest;
+use crate::protocol::gossip::ValidatedRequest;
 use crate::protocol::membership::View;
+use crate::protocol::rate_limit::{Offence, Usage};
 use crate::protocol::sync::retention::RetentionRequest;
 use crate::protocol::sync::{
-    Greeting, Look, MessageError, RefusalCode, Request, Response, encode_message, greeting_tag,
+    Greeting, MessageError, RefusalCode, Request, Response, StatusRequest, encode_message, greeting_tag,
 };
 use crate::replica::core::Core;
 use crate::replica::core::governing::admission::WitnessFault;
 use crate::replica::core::governing::statements::LOG_FULL;
 use crate::replica::freshness::{Claim, Claimed, fetching};
-use crate::replica::interface::output::{Counted, Note, Output};
+use crate::replica::interface::output::{LogEvent, Metric, Output};
 use crate::replica::interface::status::JOIN_OF_REVOKED_KEY;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::queue::Fetch;
@@ -40,15 +40,15 @@ impl Core {
         step: &mut Step<'_>,
         peer: AuthorKey,
         id: u64,
-        request: Result<ScreenedRequest, MessageError>,
+        request: Result<ValidatedRequest, MessageError>,
     ) -> Result<(), StoreError> {
         let now = step.now.monotonic;
         let usage = match &request {
-            Ok(ScreenedRequest::Plain(Request::Confirm { documents, .. })) => {
+            Ok(ValidatedRequest::Plain(Request::Confirm { documents, .. })) => {
                 Usage::Confirm(documents.len() as u64)
             }
-            Ok(ScreenedRequest::Acks(_, acks)) => Usage::Confirm(acks.len() as u64),
-            Ok(ScreenedRequest::Heartbeats(_, relayed)) => Usage::Confirm(relayed.len() as u64),
+            Ok(ValidatedRequest::Acks(_, acks)) => Usage::Confirm(acks.len() as u64),
+            Ok(ValidatedRequest::Heartbeats(_, relayed)) => Usage::Confirm(relayed.len() as u64),
             _ => self.request_usage(peer),
         };
         let refusal = match self.peers.charge_request(step, peer, usage) {
@@ -59,7 +59,7 @@ impl Core {
             Some(refusal) => refusal,
             None => match request {
                 Err(error) => self.unreadable(step, peer, error),
-                Ok(ScreenedRequest::Plain(Request::Fetch { space, wants, bytes_max }))
+                Ok(ValidatedRequest::Plain(Request::Fetch { space, wants, bytes_max }))
                     if self.spaces.shared_with(peer, space).is_some() =>
                 {
                     let fetch = Fetch { peer, id, space, wants, bytes_max };
@@ -70,12 +70,12 @@ impl Core {
                     }
                 }
                 Ok(request) => self.respond(step, peer, request).unwrap_or_else(|error| {
-                    step.note(Note::StoreFault { error });
+                    step.note(LogEvent::StoreFault { error });
                     Response::Busy { retry_after_ms: FAULT_RETRY_MS }
                 }),
             },
         };
-        step.outputs.push(Output::Answer { peer, id, body: encode_message(&response) });
+        step.outputs.push(Output::SendResponse { peer, id, body: encode_message(&response) });
         Ok(())
     }
 
@@ -87,7 +87,7 @@ impl Core {
 
     fn unreadable(&mut self, step: &mut Step<'_>, peer: AuthorKey, error: MessageError) -> Response {
         if error.is_newer() {
-            step.count(Counted::Refused(UNSUPPORTED), 1);
+            step.count(Metric::Refused(UNSUPPORTED), 1);
             return refused(RefusalCode::Unsupported, error.to_string());
         }
         self.peers.offend(step, peer, Offence::Garbage, "malformed_request");
@@ -98,13 +98,13 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         peer: AuthorKey,
-        request: ScreenedRequest,
+        request: ValidatedRequest,
     ) -> Result<Response, StoreError> {
         // Statements are signed, so a non-member may push them. A new member presents its own join this way. A `Look`
         // is charged before it is refused.
         let is_for_members = !matches!(
             request,
-            ScreenedRequest::TakeStatements { .. } | ScreenedRequest::Plain(Request::Look(_))
+            ValidatedRequest::TakeStatements { .. } | ValidatedRequest::Plain(Request::Look(_))
         );
         if is_for_members
             && request.space().is_some_and(|space| self.spaces.shared_with(peer, space).is_none())
@@ -112,20 +112,20 @@ impl Core {
             return Ok(not_admitted());
         }
         match request {
-            ScreenedRequest::Plain(request) => return self.respond_to_plain(step, peer, request),
-            ScreenedRequest::TakeStatements { space, statements } if self.spaces.contains_key(&space) => {
+            ValidatedRequest::Plain(request) => return self.respond_to_plain(step, peer, request),
+            ValidatedRequest::TakeStatements { space, statements } if self.spaces.contains_key(&space) => {
                 return Ok(self.receive_pushed_statements(step, space, peer, statements));
             }
-            ScreenedRequest::TakeStatements { .. } => return Ok(not_admitted()),
-            ScreenedRequest::Acks(space, acks) => self.receive_acks(step.now.monotonic, space, acks),
-            ScreenedRequest::Heartbeats(space, relayed) => {
+            ValidatedRequest::TakeStatements { .. } => return Ok(not_admitted()),
+            ValidatedRequest::Acks(space, acks) => self.receive_acks(step.now.monotonic, space, acks),
+            ValidatedRequest::Heartbeats(space, relayed) => {
                 self.membership().receive_relayed_heartbeats(step, space, peer, relayed)
             }
-            ScreenedRequest::Entries(space, page) => {
+            ValidatedRequest::Entries(space, page) => {
                 self.entries.on_page(step.now, &self.spaces, space, page)
             }
-            ScreenedRequest::Fork(verified) => step.attempt(|step| self.receive_proof(step, *verified)),
-            ScreenedRequest::Refused(why) => self.peers.refuse(step, peer, why.offence(), why.code()),
+            ValidatedRequest::Fork(verified) => step.attempt(|step| self.receive_proof(step, *verified)),
+            ValidatedRequest::Refused(why) => self.peers.refuse(step, peer, why.offence(), why.code()),
         }
         Ok(Response::Done)
     }
@@ -164,7 +164,7 @@ impl Core {
                 self.sessions().receive_offer(now, peer, space, &items);
                 Response::Done
             }
-            Request::Look(Look { space, items }) => {
+            Request::Look(StatusRequest { space, items }) => {
                 let space = self.spaces.shared_with(peer, space).filter(|space| !space.withholds_from(peer));
                 let position = self.position_of(step);
                 Server::look(now, &mut self.peers, peer, space, position, &items).unwrap_or_else(busy)
@@ -280,7 +280,7 @@ impl Core {
         match self.witness(step, peer, &request) {
             Ok(statements) => Response::Joined(statements.into_iter().map(ByteVec::from).collect()),
             Err(WitnessFault::UnknownSpace) => not_admitted(),
-            Err(WitnessFault::Refused(reason)) if reason.is_passing() => {
+            Err(WitnessFault::Refused(reason)) if reason.is_transient() => {
                 refused(RefusalCode::NotAdmitted, reason.to_string())
             }
             Err(WitnessFault::Refused(reason)) => refused(RefusalCode::JoinRefused, reason.to_string()),

@@ -57,7 +57,7 @@ impl Core {
         let own = self.identity.key();
         let space = Space::new(genesis, index, key, ticket, own, step.now);
         step.transaction.put(Table::Spaces, id.0.to_vec(), &space.record());
-        self.screener.learn_space(id, space.key.current().clone());
+        self.validator.learn_space(id, space.key.current().clone());
         step.outputs.push(Output::Subscribe(space.topic));
         self.spaces.insert(space);
         self.refuse_older_members(step, id);
@@ -195,14 +195,14 @@ impl Core {
             );
         }
         step.outputs.push(Output::Unsubscribe(topic));
-        step.transaction.make_room();
+        step.transaction.free_space();
         step.transaction.remove(Table::Spaces, id.0.to_vec());
         self.purge.start(step, index);
         step.transaction.remove(Table::Meta, gossip_key_key(index));
         self.spaces.require_mut(id)?.freshness.guard.abandon(step, id);
         self.spaces.remove(&id);
         self.documents.forget_space(id, index);
-        self.screener.forget_space(topic);
+        self.validator.forget_space(topic);
         self.anti_entropy.forget_space(id);
 
         self.peers.members_changed();

@@ -7,14 +7,14 @@ use crate::base::codec;
 use crate::base::feature::Release;
 use crate::base::id::{AuthorKey, SpaceId};
 use crate::charter::{JoinRequest, Label, StatementBody, VerifiedStatement};
-use crate::protocol::gossip::ScreenedRequest;
+use crate::protocol::gossip::ValidatedRequest;
 use crate::protocol::sync::{RefusalCode, Request, Response};
 use crate::replica::core::Core;
 use crate::replica::members::raising::{find_holder, holders};
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::refused;
 use crate::replica::sync::sessions::discovery::tagged;
-use crate::replica::{Note, Refusal};
+use crate::replica::{LogEvent, Refusal};
 use crate::store::tables::NEEDS_0_9_KEY;
 use crate::store::{StoreRead, Table};
 
@@ -66,7 +66,7 @@ impl Core {
         if space.presence.refuse(peer, version.clone()) {
             space.retention.on_peer_down(peer);
             self.membership().presence_down(step, id, peer);
-            step.note(Note::PeerRefused { space: id, peer, version, needed });
+            step.note(LogEvent::PeerRefused { space: id, peer, version, needed });
         }
         Some(needed)
     }
@@ -77,11 +77,11 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         key: AuthorKey,
-        request: &ScreenedRequest,
+        request: &ValidatedRequest,
     ) -> Option<Response> {
         let peer = self.anti_entropy.peers().get(&key)?;
         if peer.release() >= Some(Release::CURRENT)
-            || matches!(request, ScreenedRequest::Plain(Request::WellConnected(_)))
+            || matches!(request, ValidatedRequest::Plain(Request::WellConnected(_)))
         {
             return None;
         }
@@ -89,10 +89,10 @@ impl Core {
             // These are not sent again after `Busy`, and their responses hold nothing of a space.
             let only_delivers = matches!(
                 request,
-                ScreenedRequest::Acks(..)
-                    | ScreenedRequest::Heartbeats(..)
-                    | ScreenedRequest::Entries(..)
-                    | ScreenedRequest::Plain(Request::GossipKey { .. } | Request::View { .. })
+                ValidatedRequest::Acks(..)
+                    | ValidatedRequest::Heartbeats(..)
+                    | ValidatedRequest::Entries(..)
+                    | ValidatedRequest::Plain(Request::GossipKey { .. } | Request::View { .. })
             );
             return (!only_delivers).then_some(Response::Busy { retry_after_ms: UNIDENTIFIED_RETRY_MS });
         };
@@ -114,18 +114,18 @@ impl Core {
     fn spaces_of_request(
         &mut self,
         peer: AuthorKey,
-        request: &ScreenedRequest,
+        request: &ValidatedRequest,
     ) -> (RefusalCode, Vec<SpaceId>) {
         match request {
-            ScreenedRequest::Plain(Request::Hello(greetings)) => {
+            ValidatedRequest::Plain(Request::Hello(greetings)) => {
                 let named = self.sessions().recognise(peer, &tagged(greetings));
                 (RefusalCode::NotAdmitted, named.into_keys().collect())
             }
-            ScreenedRequest::Plain(Request::Join(bytes)) => {
+            ValidatedRequest::Plain(Request::Join(bytes)) => {
                 let join = codec::decode::<JoinRequest>(bytes, "join request");
                 (RefusalCode::JoinRefused, join.into_iter().map(|join| join.space).collect())
             }
-            ScreenedRequest::TakeStatements { space, .. } => (RefusalCode::JoinRefused, vec![*space]),
+            ValidatedRequest::TakeStatements { space, .. } => (RefusalCode::JoinRefused, vec![*space]),
             _ => (RefusalCode::NotAdmitted, request.space().into_iter().collect()),
         }
     }
@@ -166,7 +166,7 @@ impl Core {
             if !self.commit_uncertain
                 && let Err(Refusal::Store(error)) = self.issue(step, id, StatementBody::release_min())
             {
-                step.note(Note::StoreFault { error });
+                step.note(LogEvent::StoreFault { error });
             }
         }
     }
@@ -180,7 +180,7 @@ impl Core {
     pub(super) fn on_raised(&mut self, step: &mut Step<'_>, id: SpaceId) {
         require_current_release(step);
         if let Some(space) = self.spaces.get(&id) {
-            step.note(Note::LevelRaised { space: id, release: space.charter.release_min() });
+            step.note(LogEvent::LevelRaised { space: id, release: space.charter.release_min() });
         }
         self.peers.members_changed();
         self.refuse_older_members(step, id);

@@ -10,13 +10,13 @@ use crate::admin::FirstSeen;
 use crate::base::id::{AuthorKey, SpaceId};
 use crate::base::seal::EpochKey;
 use crate::charter::{InsertError, Inserted, IssueError, StatementBody, VerifiedStatement, VoidReason};
-use crate::protocol::budget::{Offence, Usage};
 use crate::protocol::gossip::router::Routing;
-use crate::protocol::gossip::{Frame, ScreenedStatement, statement_offence};
+use crate::protocol::gossip::{Frame, ValidatedStatement, statement_offence};
+use crate::protocol::rate_limit::{Offence, Usage};
 use crate::protocol::sync::{RefusalCode, Response};
 use crate::replica::authority::gossip_key::{KeyMismatch, KeyOffer};
 use crate::replica::core::Core;
-use crate::replica::interface::output::{Counted, Note, Refusal, Verdict};
+use crate::replica::interface::output::{LogEvent, Metric, Refusal, Verdict};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::busy;
@@ -101,23 +101,24 @@ impl Core {
         step: &mut Step<'_>,
         space: SpaceId,
         from: AuthorKey,
-        statements: Vec<ScreenedStatement>,
+        statements: Vec<ValidatedStatement>,
     ) {
         for statement in statements {
             match statement {
                 Ok(statement) if statement.space == space => {
                     let charter = self.spaces.get(&space).map(|space_state| &space_state.charter);
-                    // A peer that may not sync can deliver only a few statements; see `Charter::may_bring`.
+                    // A peer that may not sync can deliver only a few statements; see `Charter::may_deliver`.
                     if charter.is_some_and(|charter| {
                         !charter.syncs_with(from)
-                            && (!charter.may_bring(from, &statement) || charter.is_excess_removal(&statement))
+                            && (!charter.may_deliver(from, &statement)
+                                || charter.is_excess_removal(&statement))
                     }) || self.is_raise_by_removed_key(from, &statement)
                     {
                         continue;
                     }
                     step.source_peers.insert(from);
                     if let Err(StatementFault::Store(error)) = self.insert_statement(step, space, statement) {
-                        step.note(Note::StoreFault { error });
+                        step.note(LogEvent::StoreFault { error });
                     }
                 }
                 Ok(_) => self.peers.refuse(step, from, Some(Offence::Garbage), "foreign_space"),
@@ -132,7 +133,7 @@ impl Core {
         step: &mut Step<'_>,
         space: SpaceId,
         peer: AuthorKey,
-        statements: Vec<ScreenedStatement>,
+        statements: Vec<ValidatedStatement>,
     ) -> Response {
         let is_member =
             self.spaces.get(&space).is_some_and(|space_state| space_state.charter.is_member(peer));
@@ -145,7 +146,7 @@ impl Core {
         }
         for statement in statements {
             let space_state = self.spaces.get(&space).map(|space_state| &space_state.charter);
-            let may = |statement| space_state.is_some_and(|charter| charter.may_bring(peer, statement));
+            let may = |statement| space_state.is_some_and(|charter| charter.may_deliver(peer, statement));
             if let Some((charter, statement)) = space_state.zip(statement.as_ref().ok())
                 && !is_member
                 && charter.has_no_room_for_join(peer, statement)
@@ -155,7 +156,7 @@ impl Core {
             if statement.as_ref().map_or(true, |statement| may(statement)) {
                 self.receive_statements(step, space, peer, vec![statement]);
             } else {
-                step.count(Counted::Refused("cites_unknown"), 1);
+                step.count(Metric::Refused("cites_unknown"), 1);
             }
         }
         Response::Done
@@ -194,8 +195,8 @@ impl Core {
         }
         if effective.is_empty() {
             for (_, reason) in void {
-                step.count(Counted::Refused(reason.code()), 1);
-                step.note(Note::VoidStatement { space: space_id, reason: *reason });
+                step.count(Metric::Refused(reason.code()), 1);
+                step.note(LogEvent::VoidStatement { space: space_id, reason: *reason });
             }
             return Ok(inserted);
         }
@@ -241,7 +242,7 @@ impl Core {
         space.earlier_charters.note(fingerprint, removes);
         if removes {
             self.peers.removed.on_removal();
-            space.refresh_key(&mut self.rng, &self.screener);
+            space.refresh_key(&mut self.rng, &self.validator);
             space.review.restart_for(|author| is_reevaluated || revoked.contains(author));
         }
         // The grants behind this node's rights changed, so its next write needs a new incarnation.
@@ -258,7 +259,7 @@ impl Core {
         }
         // A new neighbour has not received this node's last heartbeat. Membership views bring it those of the others.
         if removes || admitted.iter().any(|key| *key == own || self.anti_entropy.peers().contains_key(key)) {
-            space.presence.speak_soon(step.now.monotonic, &mut self.rng);
+            space.presence.schedule_heartbeat(step.now.monotonic, &mut self.rng);
         }
         if removes || has_marker || !admitted.is_empty() {
             space.views.check_soon(step.now.monotonic, &mut self.rng);
@@ -268,11 +269,11 @@ impl Core {
             space.ticket = None;
             space.join_refused = None;
             step.transaction.put(Table::Spaces, space_id.0.to_vec(), &space.record());
-            step.note(Note::Joined { space: space_id });
+            step.note(LogEvent::Joined { space: space_id });
         }
         for (_, reason) in void {
-            step.count(Counted::Refused(reason.code()), 1);
-            step.note(Note::VoidStatement { space: space_id, reason: *reason });
+            step.count(Metric::Refused(reason.code()), 1);
+            step.note(LogEvent::VoidStatement { space: space_id, reason: *reason });
         }
         if space.charter.release_min() > release_min {
             self.on_raised(step, space_id);
@@ -302,7 +303,7 @@ impl Core {
         let anchors = drafts.into_iter().flat_map(|draft| draft.sign(&self.identity)).collect();
         // A full log has its own warning.
         if let Err(Refusal::Store(error)) = self.submit(step, id, anchors) {
-            step.note(Note::StoreFault { error });
+            step.note(LogEvent::StoreFault { error });
         }
     }
 
@@ -336,9 +337,9 @@ impl Core {
         match space.key.on_offer(id, member, covers, key) {
             KeyOffer::OtherRemovals => self.sessions().sync_soon(now, member),
             KeyOffer::Adopted => {
-                self.screener.learn_key(space.topic, id, space.key.current().clone());
+                self.validator.learn_key(space.topic, id, space.key.current().clone());
                 // The last heartbeat may have been unreadable to others.
-                space.presence.speak_soon(now, &mut self.rng);
+                space.presence.schedule_heartbeat(now, &mut self.rng);
             }
             KeyOffer::Declined => {}
         }

@@ -10,7 +10,7 @@ use crate::base::id::{ChangeHash, DocumentName, SpaceId};
 use crate::history::chunk::ChangeChunk;
 use crate::history::{DocumentHistory, Floor, Source, Start};
 use crate::replica::core::Core;
-use crate::replica::interface::output::{Note, Refusal, store_error};
+use crate::replica::interface::output::{LogEvent, Refusal, store_error};
 use crate::replica::state::step::Step;
 use crate::store::{StoreError, Table};
 use crate::view::{DocumentKey, Effort, Size, SnapshotOffer, WriterView};
@@ -41,7 +41,7 @@ impl Core {
         let Some(space) = self.spaces.get(&space_id) else { return Ok(()) };
         let key = (space.index, document.clone());
         let store = &step.transaction;
-        let incarnation = |actor| match self.screener.incarnation(actor) {
+        let incarnation = |actor| match self.validator.incarnation(actor) {
             Some(known) => Ok(Some(known)),
             None => self.stored_incarnation(step, space_id, actor),
         };
@@ -72,7 +72,7 @@ impl Core {
     pub(crate) fn save_caches(&mut self, step: &mut Step<'_>, key: &DocumentKey) {
         if let Err(error) = self.try_save_caches(step, key) {
             self.documents.invalidate_view(key);
-            step.note(Note::StoreFault { error });
+            step.note(LogEvent::StoreFault { error });
         }
     }
 

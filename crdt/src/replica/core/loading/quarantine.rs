@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::id::{ChangeHash, DocumentName, SpaceId};
-use crate::document::{Poison, PoisonReason, RULES};
+use crate::document::{RejectedChange, RejectionReason, VALIDATION_VERSION};
 use crate::replica::core::Core;
-use crate::replica::interface::output::{Counted, Note, Refusal};
+use crate::replica::interface::output::{LogEvent, Metric, Refusal};
 use crate::replica::state::step::{Step, Touch};
 use crate::store::tables::{OVERDUE, QuarantineRecord, document_record, record, walk_prefix};
 use crate::store::{StoreRead, Table};
@@ -20,7 +20,7 @@ impl Core {
         step: &mut Step<'_>,
         space_id: SpaceId,
         document: &DocumentName,
-        poison: &[Poison],
+        poison: &[RejectedChange],
     ) -> Result<(), Refusal> {
         self.load_for_review(
             step,
@@ -31,14 +31,14 @@ impl Core {
         // The view will be rebuilt from the store, so sign and store the pending local changes first.
         self.sign_pending(step, space_id, document)?;
         let index = self.space(space_id)?.index;
-        let reasons: BTreeMap<ChangeHash, PoisonReason> =
+        let reasons: BTreeMap<ChangeHash, RejectionReason> =
             poison.iter().map(|poison| (poison.hash, poison.reason)).collect();
         let history = self.loaded_history(space_id, document)?;
         if !reasons.keys().any(|hash| history.contains(hash)) {
             return Ok(());
         }
         // If the build missed a dependency that is shown and valid, the change needs history that pruning has dropped.
-        let is_overdue = |reason: &PoisonReason| matches!(reason, PoisonReason::Dependency(hash) if history.is_pruned() && history.shows(hash) && !reasons.contains_key(hash));
+        let is_overdue = |reason: &RejectionReason| matches!(reason, RejectionReason::Dependency(hash) if history.is_pruned() && history.shows(hash) && !reasons.contains_key(hash));
         let overdue = BTreeSet::from_iter(
             reasons.iter().filter(|(_, reason)| is_overdue(reason)).map(|(hash, _)| *hash),
         );
@@ -50,19 +50,19 @@ impl Core {
                     reason: "it needs history that was pruned; its author's node can readmit it".into(),
                     code: Some(OVERDUE.into()),
                     since,
-                    rules: Some(RULES),
+                    rules: Some(VALIDATION_VERSION),
                 },
-                Some(PoisonReason::Dependency(_)) | None => QuarantineRecord::of_what_rests(since),
+                Some(RejectionReason::Dependency(_)) | None => QuarantineRecord::of_descendant(since),
                 Some(reason) => QuarantineRecord {
                     reason: reason.to_string(),
                     code: Some(reason.code().into()),
                     since,
-                    rules: Some(RULES),
+                    rules: Some(VALIDATION_VERSION),
                 },
             };
             step.transaction.put(Table::Quarantine, key, &row);
-            step.count(Counted::Quarantined, 1);
-            step.note(Note::Quarantined {
+            step.count(Metric::Quarantined, 1);
+            step.note(LogEvent::Quarantined {
                 space: space_id,
                 document: document.clone(),
                 change: hash,

@@ -18,12 +18,12 @@ use crate::base::limits::{
     BUILD_BYTES_MAX, CHECK_BYTES_MAX, CHECK_GRAPH_BYTES_MAX, CHECK_GRAPH_WORK_MAX, CHECK_OPS_MAX,
     DOCUMENT_OPS_MAX,
 };
-use crate::document::{OP_BYTES, Poison};
+use crate::document::{OP_BYTES, RejectedChange};
 use crate::history::{DocumentHistory, Source};
 use crate::replica::core::Core;
 use crate::replica::documents::cache::Documents;
 use crate::replica::documents::loads::WriteError;
-use crate::replica::interface::output::{Note, Output, store_error};
+use crate::replica::interface::output::{LogEvent, Output, store_error};
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
@@ -101,7 +101,7 @@ impl Core {
                     self.documents.validation_queue().takes_long(&document);
                     break;
                 }
-                Err(error) => step.note(Note::StoreFault { error }),
+                Err(error) => step.note(LogEvent::StoreFault { error }),
             }
             // A document that cannot be built now is built, or fails, on first use.
             self.documents.validation_queue().dequeue(&document);
@@ -158,7 +158,7 @@ impl Core {
         if self.documents.validation_queue().take_outdated(&document)
             && let Err(refusal) = self.release_outdated(step, space, &document.1)
         {
-            step.note(Note::StoreFault { error: store_error(refusal) });
+            step.note(LogEvent::StoreFault { error: store_error(refusal) });
         }
         step.outputs.push(Output::Build { space, document: document.1 });
     }
@@ -169,7 +169,7 @@ impl Core {
         step: &mut Step<'_>,
         space: SpaceId,
         document: &DocumentName,
-        poison: &[Poison],
+        poison: &[RejectedChange],
     ) -> Result<(), StoreError> {
         self.documents.validation_queue().slow_build_finished(step.now.monotonic);
         if poison.is_empty() || self.space(space).is_err() {

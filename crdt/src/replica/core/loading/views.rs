@@ -3,7 +3,7 @@
 
 use super::validation::takes_long;
 use crate::base::id::{DocumentName, SpaceId};
-use crate::document::Poison;
+use crate::document::RejectedChange;
 use crate::history::Source;
 use crate::replica::authority::review::review_if_due;
 use crate::replica::core::Core;
@@ -70,7 +70,7 @@ impl Core {
         step: &mut Step<'_>,
         space: SpaceId,
         document: &DocumentName,
-    ) -> Result<Vec<Poison>, WriteError> {
+    ) -> Result<Vec<RejectedChange>, WriteError> {
         let key = self.document_key(space, document)?;
         let history = self.documents.history(&key).ok_or(Refusal::Internal)?;
         let is_long = Size { changes: history.changes(), bytes: history.change_bytes() }.is_long();
@@ -83,7 +83,7 @@ impl Core {
         let view = self.documents.view(&key).ok_or(Refusal::Internal)?;
         let mut poison = Vec::new();
         if heads != view.heads() {
-            let builds_from_scratch = view.starts_anew() || view.heads().is_empty();
+            let builds_from_scratch = view.rebuilds() || view.heads().is_empty();
             if builds_from_scratch || is_long {
                 self.sign_pending(step, space, document)?;
             }

@@ -15,11 +15,11 @@ use crate::history::delta::VerifiedDelta;
 use crate::history::incarnation::VerifiedIncarnation;
 use crate::history::{ItemKey, Misfit};
 use crate::protocol::admission::Waiting;
-use crate::protocol::budget::Offence;
+use crate::protocol::rate_limit::Offence;
 use crate::replica::authority::forks;
 use crate::replica::core::Core;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
-use crate::replica::interface::output::{Counted, store_error};
+use crate::replica::interface::output::{Metric, store_error};
 use crate::replica::retention;
 use crate::replica::state::space::{Space, Writer};
 use crate::replica::state::step::Step;
@@ -96,7 +96,7 @@ impl Core {
             Err(Some(waiting)) => {
                 // The incarnation is stored only once its author is known to be a member. Cache it for the retry.
                 if let Some(attached) = attached {
-                    self.screener.learn_incarnation(attached);
+                    self.validator.learn_incarnation(attached);
                 }
                 return Ok(self.hold(step, waiting, from, delta));
             }
@@ -126,7 +126,7 @@ impl Core {
             && let Some(held) = self.spaces.get_mut(&space)
             && held.is_late(&step.transaction, delta.delta())?
         {
-            step.count(Counted::Refused("late_full"), 1);
+            step.count(Metric::Refused("late_full"), 1);
             return Ok(DeltaOutcome::AuthorsFault);
         }
         self.load_history_for(step, (space, &document), delta.chunks(), &[])?;
@@ -143,7 +143,7 @@ impl Core {
                 arrival,
             )?
         {
-            step.count(Counted::Refused("other_baseline"), 1);
+            step.count(Metric::Refused("other_baseline"), 1);
             return Ok(DeltaOutcome::Waiting);
         }
         let Admission { admitted, out_of_view, has_admitted_prefix, stopped_by } =
@@ -151,7 +151,7 @@ impl Core {
         if let Some((last_seq, last_hash)) = admitted.last().copied() {
             step.source_peers.insert(from);
             self.store_admitted(step, space, &delta, writer.unstored, last_seq, last_hash, &out_of_view);
-            step.count(Counted::Admitted, admitted.len() as u64);
+            step.count(Metric::Admitted, admitted.len() as u64);
             let seqs = last_seq + 1 - admitted.len() as u64..=last_seq;
             let shares = Share::sum(delta.chunks().iter().filter(|chunk| seqs.contains(&chunk.seq)));
             if let Some(space) = self.spaces.get_mut(&space).filter(|_| shares != 0) {
@@ -214,7 +214,7 @@ impl Core {
             }
             // The change lies on the other branch of a fork but does not prove it. The sender's change at `seq` does.
             Misfit::OtherRun { seq, .. } => {
-                step.count(Counted::Refused("other_run"), 1);
+                step.count(Metric::Refused("other_run"), 1);
                 if self
                     .spaces
                     .get(&space)
@@ -263,7 +263,7 @@ impl Core {
             (ItemKey::of(&sent.document, sent.actor), delta.chunks().last().map_or(0, |chunk| chunk.seq));
         // Freshness checks must know that the quota has left this document stale.
         self.spaces.entry(sent.space).and_modify(|space| space.keep_out(step, from, last));
-        step.count(Counted::Refused("space_full"), 1);
+        step.count(Metric::Refused("space_full"), 1);
         Ok(DeltaOutcome::Deferred)
     }
 
@@ -278,7 +278,7 @@ impl Core {
 
     /// Charges a protocol violation to the delta's author, not to the peer that relayed it.
     fn blame_author(&mut self, step: &mut Step<'_>, author: AuthorKey, offence: Offence, code: &'static str) {
-        step.count(Counted::Refused(code), 1);
+        step.count(Metric::Refused(code), 1);
         if author != self.identity.key() {
             self.peers.offend(step, author, offence, code);
         }
@@ -327,7 +327,7 @@ impl Core {
         }
         let incarnation = match attached {
             Some(attached) => Some(attached.clone()),
-            None => match self.screener.incarnation(actor) {
+            None => match self.validator.incarnation(actor) {
                 Some(known) => Some(known),
                 None => space.incarnation(&step.transaction, actor)?,
             },

@@ -12,7 +12,7 @@ use crate::history::stored_delta;
 use crate::protocol::admission::{Orphan, Waiting};
 use crate::replica::core::Core;
 use crate::replica::documents::arrival::DeltaOutcome;
-use crate::replica::interface::output::Counted;
+use crate::replica::interface::output::Metric;
 use crate::replica::state::step::{Step, Touch};
 use crate::store::tables::{ForkRecord, FrontierRecord, QuarantineRecord};
 use crate::store::{StoreError, Table};
@@ -40,7 +40,7 @@ impl Core {
                 step.transaction.put(Table::Incarnations, key, incarnation.certificate());
                 space.writer_stored(incarnation.actor());
             }
-            self.screener.learn_incarnation(incarnation);
+            self.validator.learn_incarnation(incarnation);
         }
         // The cutoff is the actor's last change that a removal accepted. A review decides whether later changes, and
         // those that depend on quarantined ones, are shown.
@@ -54,11 +54,11 @@ impl Core {
         }
         if let Some(space) = self.spaces.get(&space_id) {
             for hash in out_of_view {
-                let row = QuarantineRecord::of_what_rests(Some(step.now.wall));
+                let row = QuarantineRecord::of_descendant(Some(step.now.wall));
                 let key = space.index.quarantined(&sent.document, *hash);
                 step.transaction.put(Table::Quarantine, key, &row);
             }
-            step.count(Counted::Quarantined, out_of_view.len() as u64);
+            step.count(Metric::Quarantined, out_of_view.len() as u64);
         }
         let is_within_cutoff =
             matches!(cutoff, Some(Ok(cutoff)) if cutoff.is_none_or(|cutoff| last_seq <= cutoff.seq));
@@ -87,7 +87,7 @@ impl Core {
         from: AuthorKey,
         delta: VerifiedDelta,
     ) -> DeltaOutcome {
-        step.count(Counted::Orphaned, 1);
+        step.count(Metric::Orphaned, 1);
         step.source_peers.insert(from);
         if is_planted("drop-orphan-silently") {
             // The frontier includes the dropped delta, so it is never requested again.
@@ -99,7 +99,7 @@ impl Core {
             return DeltaOutcome::Whole;
         }
         let dropped = self.documents.hold(waiting, Orphan { delta, from });
-        step.count(Counted::OrphansDropped, dropped as u64);
+        step.count(Metric::OrphansDropped, dropped as u64);
         DeltaOutcome::Waiting
     }
 

@@ -15,14 +15,14 @@ use crate::base::time::Moment;
 use crate::charter::VerifiedStatement;
 use crate::history::ItemKey;
 use crate::history::incarnation::VerifiedIncarnation;
-use crate::protocol::budget::Offence;
-use crate::protocol::gossip::{ScreenedAnswer, ScreenedDelta};
+use crate::protocol::gossip::{ValidatedDelta, ValidatedResponse};
+use crate::protocol::rate_limit::Offence;
 use crate::protocol::sync::retention::RetentionAnswer;
-use crate::protocol::sync::{Greeting, RangeAnswer, RefusalCode, Response};
+use crate::protocol::sync::{Greeting, RangeResponse, RefusalCode, Response};
 use crate::replica::core::Core;
 use crate::replica::core::answering::requests::UNSUPPORTED;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
-use crate::replica::interface::output::{Counted, Note};
+use crate::replica::interface::output::{LogEvent, Metric};
 use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::discovery::tagged;
 use crate::replica::sync::sessions::listing::ListTask;
@@ -38,9 +38,9 @@ impl Core {
         step: &mut Step<'_>,
         key: AuthorKey,
         id: u64,
-        answer: Result<ScreenedAnswer, String>,
+        answer: Result<ValidatedResponse, String>,
     ) -> Result<(), StoreError> {
-        if let Ok(ScreenedAnswer::Retention(answer)) = answer {
+        if let Ok(ValidatedResponse::Retention(answer)) = answer {
             return self.on_retention_response(step, key, id, answer);
         }
         let Some(in_flight) = self.anti_entropy.take_in_flight(key, id) else {
@@ -94,17 +94,17 @@ impl Core {
                 self.anti_entropy.record_failure(step, key);
                 self.sessions().session_failed(step.now.monotonic, key, None);
             }
-            Ok(ScreenedAnswer::Malformed(error)) => {
+            Ok(ValidatedResponse::Malformed(error)) => {
                 if error.is_newer() {
-                    step.count(Counted::Refused(UNSUPPORTED), 1);
+                    step.count(Metric::Refused(UNSUPPORTED), 1);
                 } else {
                     self.peers.offend(step, key, Offence::Garbage, "malformed_answer");
                 }
-                step.note(Note::ExchangeRefused { peer: key, reason: error.to_string() });
+                step.note(LogEvent::SyncRefused { peer: key, reason: error.to_string() });
                 self.anti_entropy.record_failure(step, key);
                 self.sessions().session_failed(step.now.monotonic, key, None);
             }
-            Ok(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
+            Ok(ValidatedResponse::Plain(Response::Busy { retry_after_ms })) => {
                 let retry = Duration::from_millis(retry_after_ms.into());
                 self.anti_entropy.introduce_again(key);
                 self.sessions().session_failed(step.now.monotonic, key, Some(retry));
@@ -113,7 +113,7 @@ impl Core {
                     self.sessions().push_task(key, task);
                 }
             }
-            Ok(ScreenedAnswer::Plain(Response::Refused { code, reason })) => {
+            Ok(ValidatedResponse::Plain(Response::Refused { code, reason })) => {
                 self.refused_by(step, key, in_flight, code, reason);
             }
             Ok(answer) => {
@@ -200,7 +200,7 @@ impl Core {
                 && (is_seed || is_own_join || space.charter.is_member(key))
             {
                 space.join_refused = Some(reason.clone());
-                step.note(Note::JoinRefused { space: space.id, peer: key, reason });
+                step.note(LogEvent::JoinRefused { space: space.id, peer: key, reason });
             }
             // Another peer may witness the join. Continue with the spaces shared with this one.
             if self.sessions().next_task(step, key).is_ok() {
@@ -217,7 +217,7 @@ impl Core {
                 return;
             }
         } else {
-            step.note(Note::ExchangeRefused { peer: key, reason });
+            step.note(LogEvent::SyncRefused { peer: key, reason });
             self.anti_entropy.record_failure(step, key);
         }
         self.sessions().session_failed(step.now.monotonic, key, None);
@@ -252,13 +252,13 @@ impl Core {
         step: &mut Step<'_>,
         key: AuthorKey,
         in_flight: InFlight,
-        answer: ScreenedAnswer,
+        answer: ValidatedResponse,
     ) -> Result<bool, StoreError> {
         match (in_flight, answer) {
-            (InFlight::Task(Task::Hello), ScreenedAnswer::Plain(Response::Hello(greetings))) => {
+            (InFlight::Task(Task::Hello), ValidatedResponse::Plain(Response::Hello(greetings))) => {
                 self.receive_greetings(step, key, &greetings);
             }
-            (InFlight::Task(Task::Join { space, .. }), ScreenedAnswer::Joined(statements)) => {
+            (InFlight::Task(Task::Join { space, .. }), ValidatedResponse::Joined(statements)) => {
                 self.receive_statements(step, space, key, statements);
                 // The response was truncated. The witness already treats this node as a member, so pull the rest.
                 if self.spaces.get(&space).is_some_and(|space| space.ticket.is_some()) {
@@ -267,7 +267,7 @@ impl Core {
             }
             (
                 InFlight::Task(Task::Statements { space, pull }),
-                ScreenedAnswer::Statements { statements, lacking, more, tips },
+                ValidatedResponse::Statements { statements, lacking, more, tips },
             ) => {
                 let after = pull.after + statements.len() as u64;
                 let continues = more && after > pull.after && after < STATEMENTS_MAX as u64;
@@ -298,12 +298,12 @@ impl Core {
                     self.sessions().push_task(key, Task::Push { space, ids });
                 }
             }
-            (InFlight::Task(Task::Push { space, ids }), ScreenedAnswer::Plain(Response::Done)) => {
+            (InFlight::Task(Task::Push { space, ids }), ValidatedResponse::Plain(Response::Done)) => {
                 self.sessions().push_task(key, Task::Push { space, ids });
             }
             (
                 InFlight::Task(Task::Reconcile { space, fingerprints, mut reconciliation }),
-                ScreenedAnswer::Plain(Response::Ranges(answers)),
+                ValidatedResponse::Plain(Response::Ranges(answers)),
             ) => {
                 // Stop reconciling if this node has left the space.
                 if let Some(space_state) = self.spaces.get(&space) {
@@ -311,18 +311,18 @@ impl Core {
                     self.sessions().continue_reconcile(step, key, space, fingerprints, reconciliation);
                 }
             }
-            (InFlight::Task(Task::List(task)), ScreenedAnswer::Plain(Response::Ranges(answers))) => {
-                let [Some(RangeAnswer::Items(page))] = answers.as_slice() else { return Ok(false) };
+            (InFlight::Task(Task::List(task)), ValidatedResponse::Plain(Response::Ranges(answers))) => {
+                let [Some(RangeResponse::Items(page))] = answers.as_slice() else { return Ok(false) };
                 self.sessions().continue_listing(key, task, page);
             }
-            (InFlight::Task(Task::Offer { space, items }), ScreenedAnswer::Plain(Response::Done)) => {
+            (InFlight::Task(Task::Offer { space, items }), ValidatedResponse::Plain(Response::Done)) => {
                 if !items.is_empty() {
                     self.sessions().push_task(key, Task::Offer { space, items });
                 }
             }
             (
                 InFlight::Fetch { space, goals, rest, round, at },
-                ScreenedAnswer::Deltas { incarnations, deltas, more },
+                ValidatedResponse::Deltas { incarnations, deltas, more },
             ) => {
                 // The latency sets the size of later responses, so only a large fetch is measured.
                 if more || !rest.is_empty() || goals.len() > FETCH_WANTS_MAX / 2 {
@@ -378,12 +378,12 @@ impl Core {
         key: AuthorKey,
         space: SpaceId,
         incarnations: Vec<VerifiedIncarnation>,
-        deltas: Vec<ScreenedDelta>,
+        deltas: Vec<ValidatedDelta>,
         (mut goals, rest, round, more): (Goals, Goals, Option<Box<Round>>, bool),
     ) {
         for incarnation in incarnations {
             if incarnation.space() == space {
-                self.screener.learn_incarnation(incarnation);
+                self.validator.learn_incarnation(incarnation);
             }
         }
         let requested = goals.len();
@@ -392,14 +392,14 @@ impl Core {
         let mut grown = BTreeSet::new();
         let mut bytes = 0;
         for delta in deltas {
-            if let ScreenedDelta::Verified(delta, _) = &delta {
-                step.count(Counted::FetchedBytes, delta.bytes() as u64);
+            if let ValidatedDelta::Verified(delta, _) = &delta {
+                step.count(Metric::FetchedBytes, delta.bytes() as u64);
                 bytes += delta.bytes();
             }
             let item = delta.item();
             let before = self.items_fingerprint(space);
             match self.receive_delta(step, space, key, Arrival::Fetched, delta) {
-                Ok(DeltaOutcome::Unknown) => step.count(Counted::Refused("unknown_incarnation"), 1),
+                Ok(DeltaOutcome::Unknown) => step.count(Metric::Refused("unknown_incarnation"), 1),
                 Ok(DeltaOutcome::AuthorsFault | DeltaOutcome::Refused(_)) => {
                     // Another request would return the same delta.
                     if let Some((item, goal)) = item.and_then(|item| goals.remove_entry(&item)) {
@@ -410,7 +410,7 @@ impl Core {
                 Ok(DeltaOutcome::Deferred) => self.anti_entropy.leave_incomplete(key, space),
                 Ok(DeltaOutcome::Whole | DeltaOutcome::Waiting) => {}
                 // One unreadable document must not stop the others from syncing.
-                Err(error) => step.note(Note::StoreFault { error }),
+                Err(error) => step.note(LogEvent::StoreFault { error }),
             }
             received.extend(item);
             grown.extend(item.filter(|_| self.items_fingerprint(space) != before).map(ItemKey::document));

@@ -7,7 +7,7 @@ use crate::base::time::WallTime;
 use crate::document::{Annotation, Edit, LocalChange};
 use crate::replica::core::Core;
 use crate::replica::interface::input::Write;
-use crate::replica::interface::output::{Counted, Refusal, Written};
+use crate::replica::interface::output::{Metric, Refusal, Written};
 use crate::replica::interface::request::WriteOptions;
 use crate::replica::state::step::{Step, Touch, UnsignedChanges};
 
@@ -36,7 +36,7 @@ impl Core {
                 self.record_concurrent(step, write, (&spare, &edited.changes), merge)?
             }
         };
-        step.count(Counted::Written, u64::from(changed));
+        step.count(Metric::Written, u64::from(changed));
         let heads = self.loaded_history(write.space, &write.document)?.view_heads();
         let created = created || (changed && !existed && !matches!(write.edit, Edit::Remove));
         let commit = if changed { step.commit } else { step.commit - 1 };

@@ -11,7 +11,7 @@ use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::loads::queue::Waiting;
 use crate::replica::documents::request_ids::RequestId;
 use crate::replica::interface::input::{RequestTicket, Write};
-use crate::replica::interface::output::{Counted, Refusal, Reply, WriteOutcome, Written};
+use crate::replica::interface::output::{Metric, Refusal, Reply, WriteOutcome, Written};
 use crate::replica::interface::part::Part;
 use crate::replica::interface::request::{WriteOptions, WriteRequest};
 use crate::replica::retention;
@@ -86,7 +86,7 @@ impl Core {
             && !rest.is_empty()
             && let Ok(mut outcome) = self.try_writes(step, &sum.writes, &sum.options)
         {
-            step.count(Counted::Written, if outcome.written.changed { rest.len() as u64 } else { 0 });
+            step.count(Metric::Written, if outcome.written.changed { rest.len() as u64 } else { 0 });
             let total = outcome.counter;
             // Each reply has the value that it would have had without coalescing. `coalesce` has checked the sum.
             let mut remaining: i64 = requests.iter().map(|(_, amount)| amount).sum();

@@ -10,12 +10,12 @@ use crate::base::planted::is_planted;
 use crate::history::delta::{Delta, VerifiedDelta};
 use crate::history::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::history::{ItemKey, stored_delta};
-use crate::protocol::gossip::ScreenedDelta;
+use crate::protocol::gossip::ValidatedDelta;
 use crate::protocol::gossip::outgoing::Outgoing;
 use crate::replica::authority::review::review;
 use crate::replica::core::Core;
 use crate::replica::documents::arrival::{Arrival, DeltaOutcome};
-use crate::replica::interface::output::{DocumentChange, Note, Output, Refusal};
+use crate::replica::interface::output::{DocumentChange, LogEvent, Output, Refusal};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::{Step, Touch, UnsignedChanges};
 use crate::store::tables::{DeltaRecord, DocumentRecord, FrontierRecord, SpaceIndex, document_record};
@@ -122,8 +122,9 @@ impl Core {
         let actor = incarnation.actor();
         let delta = VerifiedDelta::sign(&self.identity, id, document, actor, vec![change]);
         let delta = delta.map_err(|_| Refusal::Internal)?;
-        let screened = ScreenedDelta::Verified(delta.clone(), Some(incarnation.clone()));
-        if self.receive_delta(step, id, self.identity.key(), Arrival::Other, screened)? != DeltaOutcome::Whole
+        let validated = ValidatedDelta::Verified(delta.clone(), Some(incarnation.clone()));
+        if self.receive_delta(step, id, self.identity.key(), Arrival::Other, validated)?
+            != DeltaOutcome::Whole
         {
             return Err(Refusal::Internal);
         }
@@ -272,7 +273,7 @@ impl Core {
         let old = old.and_then(|value| match document_record(document, &value) {
             Ok(old) => Some(old),
             Err(error) => {
-                step.outputs.push(Output::Note(Note::StoreFault { error }));
+                step.outputs.push(Output::LogEvent(LogEvent::StoreFault { error }));
                 None
             }
         });

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::base::id::DocumentName;
-use crate::document::RULES;
+use crate::document::VALIDATION_VERSION;
 use crate::store::tables::{QuarantineRecord, SpaceIndex, changed_key, named_key, record, walk_prefix};
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
 use crate::view::DocumentKey;
@@ -50,5 +50,5 @@ pub(super) fn with_outdated_quarantine(
 /// change has no verdict of its own.
 fn is_outdated(row: &[u8]) -> bool {
     let row = record::<QuarantineRecord>(row, "quarantine record");
-    row.is_ok_and(|row| row.code.is_some() && row.rules != Some(RULES))
+    row.is_ok_and(|row| row.code.is_some() && row.rules != Some(VALIDATION_VERSION))
 }

@@ -9,9 +9,9 @@ use super::group::Group;
 use crate::base::id::{DocumentName, SpaceId};
 use crate::base::limits::DELTA_CHANGES_MAX;
 use crate::history::delta::VerifiedDelta;
-use crate::protocol::gossip::Screener;
+use crate::protocol::gossip::MessageValidator;
 use crate::replica::interface::input::RequestTicket;
-use crate::replica::interface::output::{Compacted, Note};
+use crate::replica::interface::output::{Compacted, LogEvent};
 use crate::replica::state::space::cached_incarnation;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;
@@ -38,7 +38,7 @@ pub(super) struct CompactedRecord {
 
 /// The state of a running pass.
 pub(super) struct Pass {
-    screener: Screener,
+    validator: MessageValidator,
     pub(super) start_point: CompactedRecord,
     /// An earlier pass scanned the documents changed up to this commit.
     since: u64,
@@ -52,9 +52,9 @@ pub(super) struct Pass {
 }
 
 impl Pass {
-    pub(super) fn new(since: u64, start_point: CompactedRecord, screener: &Screener) -> Self {
+    pub(super) fn new(since: u64, start_point: CompactedRecord, validator: &MessageValidator) -> Self {
         Self {
-            screener: screener.clone(),
+            validator: validator.clone(),
             start_point,
             since,
             space: None,
@@ -76,7 +76,7 @@ impl Pass {
                 // Skip the rest of this document and continue with the others. Verification reports the details.
                 Err(error @ StoreError::Corrupt(_)) => {
                     self.stats.refused += 1;
-                    step.note(Note::StoreFault { error });
+                    step.note(LogEvent::StoreFault { error });
                     SLICE_DELTAS
                 }
                 scanned => scanned?,
@@ -224,7 +224,7 @@ impl Pass {
     ) -> Result<bool, StoreError> {
         let space = spaces.by_index(index);
         let Some(space) = space else { return Ok(false) };
-        let incarnation = match cached_incarnation(&self.screener, &step.transaction, index, group.actor) {
+        let incarnation = match cached_incarnation(&self.validator, &step.transaction, index, group.actor) {
             Ok(Some(incarnation)) => incarnation,
             Ok(None) | Err(StoreError::Corrupt(_)) => return Ok(false),
             Err(error) => return Err(error),

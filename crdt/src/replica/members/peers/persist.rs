@@ -98,7 +98,7 @@ impl Peers {
     }
 
     fn has_unstored(&self, spaces: &Spaces) -> bool {
-        self.connect.has_changed() || spaces.awake().any(|space| space.presence.has_news())
+        self.connect.has_changed() || spaces.awake().any(|space| space.presence.is_dirty())
     }
 
     /// Stores the peers that changed since the last write.
@@ -122,7 +122,7 @@ fn store_members(spaces: &mut Spaces, step: &mut Step<'_>, everybody: Everybody)
         spaces.wake_all();
     }
     spaces.each_awake(|space| {
-        for (member, seen) in space.presence.take_news(step.now, everybody) {
+        for (member, seen) in space.presence.take_dirty(step.now, everybody) {
             store_held(step, &space.presence, space.index, member);
             let key = space.index.sighting(member);
             match seen {

@@ -13,7 +13,7 @@ use super::introductions::Introductions;
 use crate::base::id::AuthorKey;
 use crate::base::jitter::{between, shuffle};
 use crate::base::time::Moment;
-use crate::protocol::membership::{Presence, State, own_beacon_period};
+use crate::protocol::membership::{Presence, State, interval_for};
 
 /// Delay before the first membership view is sent from an empty queue. Gossip often delivers the same information in
 /// the meantime.
@@ -114,7 +114,7 @@ impl ViewSchedule {
             shuffle(rng, &mut peers);
             peers.iter().take(CHECK_PEERS).for_each(|peer| self.enqueue(now, *peer));
             if !peers.is_empty() && presence.members().any(|(_, seen)| seen.state != State::Alive) {
-                self.check_at = Some(now + own_beacon_period(presence.member_count()).max(CHECK_PERIOD_MIN));
+                self.check_at = Some(now + interval_for(presence.member_count()).max(CHECK_PERIOD_MIN));
             }
         }
         if self.send_at > now {

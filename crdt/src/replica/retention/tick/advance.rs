@@ -374,7 +374,7 @@ fn transition(
         (Stage::Collect(erasures, _), Some(Output::Garbage(mut garbage)))
         | (Stage::Collect(erasures, Some(mut garbage)), _) => {
             let space = writer.space_mut();
-            step.transaction.make_room();
+            step.transaction.free_space();
             remove_incarnations(space, step, &mut garbage);
             let (retention, context) = Context::split(space);
             retention.collect(context, step, own, erasures, garbage)?

@@ -7,7 +7,7 @@ use super::CompareRequest;
 use crate::base::id::{Actor, AuthorKey};
 use crate::base::limits::COMPARED_ITEMS_MAX;
 use crate::history::{ItemKey, Items};
-use crate::protocol::sync::{ItemName, Reconciliation, Standing};
+use crate::protocol::sync::{ItemName, Reconciliation, SyncStatus};
 use crate::replica::interface::comparison::Difference;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
@@ -56,7 +56,7 @@ pub(super) fn differences(
     space: &Space,
     params: &CompareRequest,
     found: &DifferingItems,
-    after: &Standing,
+    after: &SyncStatus,
 ) -> Result<(Vec<Difference>, u64), StoreError> {
     let listed = names(&found.unknown, after);
     let mut authors: BTreeMap<Actor, Option<AuthorKey>> = BTreeMap::new();
@@ -90,7 +90,7 @@ pub(super) fn differences(
 }
 
 /// Returns the item names in the peer's response, dropping any that do not hash to their key.
-fn names(asked: &[ItemKey], listed: &Standing) -> BTreeMap<ItemKey, ItemName> {
+fn names(asked: &[ItemKey], listed: &SyncStatus) -> BTreeMap<ItemKey, ItemName> {
     let pairs = asked.iter().zip(&listed.named).filter_map(|(key, name)| Some((*key, name.clone()?)));
     pairs.filter(|(key, name)| ItemKey::of(&name.document, name.actor) == *key).collect()
 }

@@ -9,10 +9,10 @@ use minicbor::bytes::ByteVec;
 
 use crate::base::codec;
 use crate::base::id::{Actor, DocumentName};
-use crate::base::limits::EXCHANGE_CHUNK_BYTES;
+use crate::base::limits::SYNC_CHUNK_BYTES;
 use crate::history::incarnation::Incarnation;
 use crate::history::{Item, stored_delta};
-use crate::protocol::gossip::Screener;
+use crate::protocol::gossip::MessageValidator;
 use crate::protocol::sync::Want;
 use crate::replica::state::space::{Space, cached_incarnation};
 use crate::replica::state::step::Step;
@@ -21,10 +21,10 @@ use crate::store::tables::DeltaRecord;
 
 /// Maximum bytes of deltas per response, except for a single larger delta. Two responses can be in flight, and both are
 /// lost if the connection breaks.
-pub(crate) const CHUNK_BYTES: usize = EXCHANGE_CHUNK_BYTES / 2;
+pub(crate) const CHUNK_BYTES: usize = SYNC_CHUNK_BYTES / 2;
 /// Maximum bytes of oversized deltas (above the requester's limit) skipped per response. Skipped deltas are read again
 /// for every response, so beyond this limit they are sent before the remaining documents.
-const OVERSIZED_BYTES_MAX: usize = 4 * EXCHANGE_CHUNK_BYTES;
+const OVERSIZED_BYTES_MAX: usize = 4 * SYNC_CHUNK_BYTES;
 /// Maximum number of a document's items merged for one response. Each holds one delta in memory.
 const CURSORS_MAX: usize = 64;
 
@@ -35,7 +35,7 @@ pub(super) struct Chunk {
     bytes_max: Option<usize>,
     pub(super) incarnations: Vec<Incarnation>,
     /// It knows the certificates that are already verified.
-    screener: Screener,
+    validator: MessageValidator,
     /// Actors whose incarnations are included.
     included: BTreeSet<Actor>,
     pub(super) deltas: Vec<ByteVec>,
@@ -61,7 +61,7 @@ impl Chunk {
         if (after == 0 || space.retention.is_enabled())
             && !self.included.contains(&actor)
             && let Some(incarnation) =
-                cached_incarnation(&self.screener, &step.transaction, space.index, actor)?
+                cached_incarnation(&self.validator, &step.transaction, space.index, actor)?
         {
             let certificate = incarnation.certificate();
             self.included.insert(actor);
@@ -81,7 +81,7 @@ pub(super) fn deltas(
     space: &Space,
     wants: &[Want],
     bytes_max: Option<u64>,
-    screener: &Screener,
+    validator: &MessageValidator,
 ) -> (Chunk, Vec<StoreError>) {
     let mut by_document: BTreeMap<DocumentName, Vec<(Item<'_>, u64)>> = BTreeMap::new();
     for want in wants {
@@ -91,7 +91,7 @@ pub(super) fn deltas(
     }
     let bytes_max =
         bytes_max.and_then(|limit| usize::try_from(limit).ok()).filter(|limit| *limit < CHUNK_BYTES);
-    let mut chunk = Chunk { bytes_max, screener: screener.clone(), ..Chunk::default() };
+    let mut chunk = Chunk { bytes_max, validator: validator.clone(), ..Chunk::default() };
     let mut faults = Vec::new();
     for (document, wanted_items) in by_document {
         faults.extend(document_deltas(step, space, &document, &wanted_items, &mut chunk).err());

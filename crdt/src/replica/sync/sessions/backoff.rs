@@ -14,7 +14,7 @@ use super::Sessions;
 use crate::base::backoff::Backoff;
 use crate::base::id::AuthorKey;
 use crate::base::jitter::between;
-use crate::base::limits::EXCHANGES_MAX;
+use crate::base::limits::SYNC_SESSIONS_MAX;
 use crate::base::time::Moment;
 
 /// The delay doubles with each failure that follows a completed delay.
@@ -68,7 +68,7 @@ impl StoreBackoff {
     /// Records peers whose data was lost in a failed commit.
     pub(super) fn record_lost(&mut self, source_peers: impl IntoIterator<Item = AuthorKey>) {
         for peer in source_peers {
-            if self.lost.len() < EXCHANGES_MAX {
+            if self.lost.len() < SYNC_SESSIONS_MAX {
                 self.lost.insert(peer);
             }
         }
@@ -159,8 +159,8 @@ mod tests {
         let peers = (0..10).map(|number| AuthorKey([number; 32]));
         backoff.record_lost(peers.clone().take(2));
         backoff.record_lost(peers.clone());
-        assert_eq!(backoff.lost.len(), EXCHANGES_MAX);
-        assert_eq!(backoff.store_recovered(), peers.take(EXCHANGES_MAX).collect());
+        assert_eq!(backoff.lost.len(), SYNC_SESSIONS_MAX);
+        assert_eq!(backoff.store_recovered(), peers.take(SYNC_SESSIONS_MAX).collect());
         assert!(backoff.store_recovered().is_empty());
     }
 }

@@ -9,7 +9,7 @@ use super::fetch::OFFERED_ITEMS_MAX;
 use super::{InFlight, Sessions, Task};
 use crate::base::codec;
 use crate::base::id::{AuthorKey, SpaceId, StatementId};
-use crate::base::limits::EXCHANGE_CHUNK_BYTES;
+use crate::base::limits::SYNC_CHUNK_BYTES;
 use crate::base::time::Moment;
 use crate::charter::JoinRequest;
 use crate::protocol::sync::{Request, encode_message};
@@ -43,7 +43,7 @@ impl Sessions<'_> {
         self.state.last_request_id += 1;
         let id = self.state.last_request_id;
         peer.in_flight.insert(id, in_flight);
-        step.outputs.push(Output::Ask { peer: key, id, body: encode_message(request) });
+        step.outputs.push(Output::SendRequest { peer: key, id, body: encode_message(request) });
     }
 
     /// Builds the request for a task about retention. Returns `None` for any other, or if there is nothing to request.
@@ -154,7 +154,7 @@ impl Sessions<'_> {
     /// Removes as many statements from the front of `ids` as fit in one message, and returns them encoded.
     fn statements_page(&self, space: SpaceId, ids: &mut VecDeque<StatementId>) -> Vec<ByteVec> {
         let mut page = Vec::new();
-        let mut bytes_left = EXCHANGE_CHUNK_BYTES;
+        let mut bytes_left = SYNC_CHUNK_BYTES;
         let Some(space) = self.context.spaces.get(&space) else { return page };
         while let Some(id) = ids.front() {
             let bytes = space.charter.statement(*id).map(|statement| statement.to_bytes());

@@ -13,7 +13,7 @@ use super::{FETCHES_MAX, Goal, Goals, InFlight, Task};
 use crate::base::address::Address;
 use crate::base::feature::Release;
 use crate::base::id::SpaceId;
-use crate::base::limits::{EXCHANGES_MAX, FETCH_WANTS_MAX, REFUSED_ITEMS_MAX};
+use crate::base::limits::{FETCH_WANTS_MAX, REFUSED_ITEMS_MAX, SYNC_SESSIONS_MAX};
 use crate::base::time::Moment;
 use crate::charter::Label;
 use crate::history::ItemKey;
@@ -37,7 +37,7 @@ const DELIVERY_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 const NEARER_FACTOR: u32 = 10;
 /// Maximum number of deferred items per peer, enough for every fetch that can be in flight. Further items are not
 /// deferred and may be fetched twice.
-const DEFERRED_ITEMS_MAX: usize = EXCHANGES_MAX * FETCHES_MAX * FETCH_WANTS_MAX;
+const DEFERRED_ITEMS_MAX: usize = SYNC_SESSIONS_MAX * FETCHES_MAX * FETCH_WANTS_MAX;
 
 /// A connected peer.
 pub(crate) struct Peer {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::peer::Peer;
 use super::{InFlight, Sessions, Task};
 use crate::base::id::{AuthorKey, SpaceId, StatementId};
-use crate::base::limits::STATEMENT_TIPS_TOLD_MAX;
+use crate::base::limits::STATEMENT_TIPS_SENT_MAX;
 use crate::base::time::Moment;
 use crate::charter::Charter;
 use crate::replica::state::step::Step;
@@ -45,9 +45,9 @@ impl Pull {
             // named too, at growing distances.
             let older =
                 charter.statements().enumerate().filter(|(at, _)| (charter.len() - at).is_power_of_two());
-            self.tips = charter.told_tips();
+            self.tips = charter.advertised_tips();
             self.tips.extend(older.map(|(_, statement)| statement.id()));
-            self.tips.truncate(STATEMENT_TIPS_TOLD_MAX);
+            self.tips.truncate(STATEMENT_TIPS_SENT_MAX);
             self.tips.sort_unstable();
             self.tips.dedup();
         }

@@ -13,7 +13,7 @@ use super::questions::NEIGHBOURS_MAX;
 use super::{GOSSIP_TIME, REQUEST_TIMEOUT};
 use crate::base::id::AuthorKey;
 use crate::base::time::Moment;
-use crate::protocol::membership::{ShortKey, Sighting, State};
+use crate::protocol::membership::{MemberRecord, ShortKey, State};
 use crate::protocol::sync::confirm::{Ack, Fetch, Question, RequestNumber, Signed};
 use crate::replica::state::space::Space;
 use crate::replica::sync::sessions::Connected;
@@ -139,7 +139,7 @@ impl Evidence {
         {
             // Members answer no question of a node that has revoked itself, but they take the proof of that.
             let has_proof = self.part.direction() == Some(Direction::Statements)
-                && !space.presence.belongs()
+                && !space.presence.is_own_member()
                 && peers.get(&member).is_some_and(|peer| peer.has_pushed(space.id));
             if has_proof || self.checks.get(&member).is_some_and(Inclusion::is_done) {
                 self.holders.entry(member).or_insert(now);
@@ -364,6 +364,6 @@ impl Evidence {
 }
 
 /// Returns true if a member is reachable, so that a wait asks it.
-pub(super) fn is_present(seen: &Sighting) -> bool {
+pub(super) fn is_present(seen: &MemberRecord) -> bool {
     matches!(seen.state, State::Alive | State::Suspect)
 }

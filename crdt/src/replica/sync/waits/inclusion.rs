@@ -14,11 +14,13 @@ use super::difference::{Difference, Direction, LACKED_MAX};
 use super::{BUSY_MAX, GOSSIP_TIME, REQUEST_TIMEOUT};
 use crate::base::backoff::Backoff;
 use crate::base::id::{AuthorKey, DocumentName, SpaceId, StatementId};
-use crate::base::limits::STATEMENT_TIPS_TOLD_MAX;
+use crate::base::limits::STATEMENT_TIPS_SENT_MAX;
 use crate::base::time::Moment;
 use crate::history::ItemKey;
-use crate::protocol::gossip::ScreenedAnswer;
-use crate::protocol::sync::{DocumentHeads, Look, RangeAnswer, Reconciliation, Request, Response, Standing};
+use crate::protocol::gossip::ValidatedResponse;
+use crate::protocol::sync::{
+    DocumentHeads, RangeResponse, Reconciliation, Request, Response, StatusRequest, SyncStatus,
+};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::{AntiEntropy, InFlight, Sessions};
@@ -60,7 +62,7 @@ impl Target {
             commit,
             items: space.items.fingerprint(),
             statements: space.charter.fingerprint(),
-            tips: space.charter.told_tips().into(),
+            tips: space.charter.advertised_tips().into(),
         }
     }
 
@@ -226,7 +228,7 @@ impl Inclusion {
     fn request(&mut self, held: &Space, salt: u64) -> Option<Request> {
         let Space { id: space, ref items, .. } = *held;
         let reconciliation = match &mut self.stage {
-            Stage::Look => return Some(Request::Look(Look { space, items: Vec::new() })),
+            Stage::Look => return Some(Request::Look(StatusRequest { space, items: Vec::new() })),
             // The offset skips all statements, so the answer has only tips.
             Stage::Statements(_) => {
                 return Some(Request::Statements {
@@ -265,45 +267,45 @@ impl Inclusion {
     }
 
     /// Handles the response to the request in flight, or its failure.
-    pub(super) fn on_response(&mut self, context: &mut Context<'_>, answer: Option<ScreenedAnswer>) {
+    pub(super) fn on_response(&mut self, context: &mut Context<'_>, answer: Option<ValidatedResponse>) {
         let now = context.step.now.monotonic;
         let Some((_, sent_at)) = self.in_flight.take() else { return };
         self.due = now;
         let Some(answer) = answer else { return self.pause(context) };
         self.stage = match (std::mem::replace(&mut self.stage, Stage::Look), answer) {
-            (stage, ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
+            (stage, ValidatedResponse::Plain(Response::Busy { retry_after_ms })) => {
                 self.due = now + Duration::from_millis(retry_after_ms.into()).clamp(PAUSE.0, BUSY_MAX);
                 // The peer's store may have failed, and lost what it showed.
                 if matches!(stage, Stage::Confirm(_)) { Stage::Look } else { stage }
             }
-            (Stage::Look, ScreenedAnswer::Plain(Response::Looked(theirs))) => {
+            (Stage::Look, ValidatedResponse::Plain(Response::Looked(theirs))) => {
                 self.on_looked(context, &theirs)
             }
-            (Stage::Statements(first), ScreenedAnswer::Statements { lacking, tips, .. }) => {
+            (Stage::Statements(first), ValidatedResponse::Statements { lacking, tips, .. }) => {
                 self.on_tips(context, &lacking, first.unwrap_or(tips))
             }
-            (Stage::Reconcile(Some(found)), ScreenedAnswer::Plain(Response::Ranges(answers))) => {
+            (Stage::Reconcile(Some(found)), ValidatedResponse::Plain(Response::Ranges(answers))) => {
                 self.on_ranges(context, sent_at, found, answers)
             }
-            (Stage::Recheck(page, Some(mut found)), ScreenedAnswer::Plain(Response::Ranges(answers))) => {
+            (Stage::Recheck(page, Some(mut found)), ValidatedResponse::Plain(Response::Ranges(answers))) => {
                 found.take_answers(&context.space.items, answers);
                 self.on_rechecked(context, sent_at, &page, &mut found)
             }
-            (Stage::Confirm(items), ScreenedAnswer::Plain(Response::Confirmed(flags))) => {
+            (Stage::Confirm(items), ValidatedResponse::Plain(Response::Confirmed(flags))) => {
                 self.on_confirmed(context, items, &flags)
             }
             _ => self.start_again(context),
         };
     }
 
-    fn on_looked(&mut self, context: &mut Context<'_>, theirs: &Standing) -> Stage {
+    fn on_looked(&mut self, context: &mut Context<'_>, theirs: &SyncStatus) -> Stage {
         self.difference = Difference::new(self.direction, self.target.arrival);
         self.lag = Duration::ZERO;
         self.equal_items = Some(theirs.items).filter(|items| self.target.has_items(context.space, *items));
         if self.target.has_statements(context.space, theirs.statements) {
             context.space.note_fingerprint(context.step.now.monotonic, self.peer, theirs.items);
             self.after_statements()
-        } else if self.target.tips.len() < STATEMENT_TIPS_TOLD_MAX {
+        } else if self.target.tips.len() < STATEMENT_TIPS_SENT_MAX {
             Stage::Statements(None)
         } else {
             self.start_again(context)
@@ -338,7 +340,7 @@ impl Inclusion {
         context: &mut Context<'_>,
         sent_at: Moment,
         mut found: Box<Reconciliation>,
-        answers: Vec<Option<RangeAnswer>>,
+        answers: Vec<Option<RangeResponse>>,
     ) -> Stage {
         found.take_answers(&context.space.items, answers);
         self.lag = self.lag.max(context.lag(sent_at, &found));

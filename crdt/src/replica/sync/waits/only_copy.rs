@@ -2,7 +2,7 @@
 
 use crate::base::id::AuthorKey;
 use crate::history::Source;
-use crate::protocol::membership::Sighting;
+use crate::protocol::membership::MemberRecord;
 use crate::replica::state::space::Space;
 use crate::store::tables::changed_key;
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
@@ -17,7 +17,7 @@ pub(super) fn has_unconfirmed_write(
     space: &Space,
     own: AuthorKey,
 ) -> Result<bool, StoreError> {
-    let is_ephemeral = |key| key == own || space.presence.member(key).is_some_and(Sighting::is_ephemeral);
+    let is_ephemeral = |key| key == own || space.presence.member(key).is_some_and(MemberRecord::is_ephemeral);
     let [start, end] =
         [space.presence.confirmed_commit() + 1, u64::MAX].map(|commit| space.index.changed_from(commit));
     let changed = store.rows(Table::Changed, KeyRange::between(&start, &end), EXAMINED_MAX)?;

@@ -18,7 +18,7 @@ use crate::protocol::gossip::Frame;
 use crate::protocol::gossip::router::Routing;
 use crate::protocol::sync::confirm::{Ack, ConfirmRequest, Question, RequestNumber, Signed};
 use crate::protocol::sync::versions::{DocumentSet, Versions};
-use crate::replica::interface::output::Note;
+use crate::replica::interface::output::LogEvent;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::replica::sync::sessions::Connected;
@@ -180,6 +180,6 @@ fn poll_due(waiter: &Waiter, part: &Evidence, peers: &Connected) -> Option<Momen
 /// `None` if the documents are too many, or cannot be read.
 fn own_versions(step: &mut Step<'_>, space: &Space, documents: &DocumentSet) -> Option<Box<Versions>> {
     let digest = documents.digest(&step.transaction, space.index, space.charter.fingerprint(), |_| true);
-    let digest = digest.map_err(|error| step.note(Note::StoreFault { error })).ok()??;
+    let digest = digest.map_err(|error| step.note(LogEvent::StoreFault { error })).ok()??;
     Some(Versions { documents: documents.clone(), digest }.into())
 }

@@ -19,7 +19,7 @@ use crate::base::time::Moment;
 use crate::charter::Label;
 use crate::history::ItemKey;
 use crate::protocol::connect::ConnectPolicy;
-use crate::protocol::membership::{Sighting, State};
+use crate::protocol::membership::{MemberRecord, State};
 use crate::replica::documents::cache::Documents;
 use crate::replica::interface::input::RequestTicket;
 use crate::replica::interface::output::{Refusal, Reply, Waited};
@@ -143,8 +143,9 @@ impl Waiter {
 
     pub(super) fn for_drain(now: Moment, ticket: RequestTicket, space: &Space, timeout: Duration) -> Self {
         let has_overdue = space.retention.overdue_edits(None).next().is_some();
-        let is_equal =
-            |seen: &Sighting| !has_overdue && progress_of(space, now, seen).is_some_and(|last| last.in_sync);
+        let is_equal = |seen: &MemberRecord| {
+            !has_overdue && progress_of(space, now, seen).is_some_and(|last| last.in_sync)
+        };
         let members = || space.presence.members().map(|(_, seen)| seen);
         let is_delivered =
             members().any(|seen| !seen.is_ephemeral() && !seen.has_left_space() && is_equal(seen));
@@ -428,7 +429,7 @@ impl Waiter {
     }
 
     /// The members that are asked and have not confirmed.
-    fn others<'a>(&self, space: &'a Space) -> impl Iterator<Item = (AuthorKey, &'a Sighting)> {
+    fn others<'a>(&self, space: &'a Space) -> impl Iterator<Item = (AuthorKey, &'a MemberRecord)> {
         space.presence.members().filter(|(member, _)| self.goal.asks(*member) && !self.holds(*member))
     }
 
@@ -508,7 +509,7 @@ fn is_named(groups: &[BTreeSet<AuthorKey>], member: AuthorKey) -> bool {
 }
 
 pub(super) fn is_ephemeral(space: &Space, member: AuthorKey) -> bool {
-    space.presence.member(member).is_some_and(Sighting::is_ephemeral)
+    space.presence.member(member).is_some_and(MemberRecord::is_ephemeral)
 }
 
 /// Returns true if an open connection may lead to a member that stays, even through one that is stopping too.
@@ -524,5 +525,5 @@ fn has_nothing_to_lose(space: &Space, own: AuthorKey) -> bool {
     let is_by_own = |key| space.charter.removal_of(key).is_some_and(|removal| removal.issuer == own);
     let has_revoked = || space.charter.revoked_keys().any(|(key, _)| is_by_own(key));
     space.items.is_empty()
-        && !(space.presence.belongs() && space.presence.member_count() > 0 && has_revoked())
+        && !(space.presence.is_own_member() && space.presence.member_count() > 0 && has_revoked())
 }

@@ -12,9 +12,9 @@ use starling_crdt::document::{Edit, Json, Patch, Pointer};
 use starling_crdt::history::ItemKey;
 use starling_crdt::history::delta::Delta;
 use starling_crdt::protocol::gossip::Frame;
-use starling_crdt::protocol::membership::{Beacon, Facts, Lost, VerifiedBeacon};
+use starling_crdt::protocol::membership::{Heartbeat, LossReport, NodeFacts, VerifiedHeartbeat};
 use starling_crdt::protocol::sync::{
-    OfferedItem, RangeAnswer, RangeFingerprint, Request, Response, Tiles, Want, encode_message,
+    OfferedItem, RangeFingerprint, RangeResponse, Request, Response, Tiles, Want, encode_message,
 };
 use starling_crdt::replica::{Condition, Input, LocalRequest, MessageToken, Nodes, RequestTicket, Write};
 
@@ -143,7 +143,7 @@ impl Life<'_> {
     }
 
     fn gossip(&mut self, payload: Vec<u8>) {
-        let (space, frame) = self.replica.screener().screen_gossip(self.rogue.topic(), &payload);
+        let (space, frame) = self.replica.validator().validate_gossip(self.rogue.topic(), &payload);
         self.payloads.push(payload);
         self.count += 1;
         let from = self.rogue.key();
@@ -162,7 +162,8 @@ impl Life<'_> {
     fn babble(&mut self) {
         let length = self.choices.below(64);
         let inside = ByteVec::from(self.choices.take(length).to_vec());
-        let frame = if length.is_multiple_of(2) { Frame::Statement(inside) } else { Frame::Beacon(inside) };
+        let frame =
+            if length.is_multiple_of(2) { Frame::Statement(inside) } else { Frame::Heartbeat(inside) };
         self.gossip(frame.seal(&self.rogue.epoch));
     }
 
@@ -206,9 +207,9 @@ impl Life<'_> {
             6 => Request::Join(ByteVec::from(self.choices.take(7).to_vec())),
             _ => Request::Confirm { space, documents: Vec::new(), items: Some(number) },
         };
-        let request = self.replica.screener().screen_request(&encode_message(&request));
+        let request = self.replica.validator().validate_request(&encode_message(&request));
         self.count += 1;
-        self.inputs.push(Input::Asked { peer: self.rogue.key(), id: self.count, request });
+        self.inputs.push(Input::Request { peer: self.rogue.key(), id: self.count, request });
     }
 
     fn answer(&mut self) {
@@ -234,12 +235,12 @@ impl Life<'_> {
             },
             _ => {
                 let item = OfferedItem { key: self.key(), seq: u64::from(self.choices.next()), hash: [7; 8] };
-                let parts = RangeAnswer::Parts(self.tiles());
-                Response::Ranges(vec![Some(parts), None, Some(RangeAnswer::Items(vec![item]))])
+                let parts = RangeResponse::Parts(self.tiles());
+                Response::Ranges(vec![Some(parts), None, Some(RangeResponse::Items(vec![item]))])
             }
         };
-        let answer = Ok(self.replica.screener().screen_answer(&encode_message(&response)));
-        self.inputs.push(Input::Answered { peer: self.rogue.key(), id, answer });
+        let answer = Ok(self.replica.validator().validate_response(&encode_message(&response)));
+        self.inputs.push(Input::Response { peer: self.rogue.key(), id, answer });
     }
 
     /// Returns the range before a random item, the range from it on, or both.
@@ -287,7 +288,7 @@ impl Life<'_> {
 
     fn heartbeat(&mut self) {
         let number = u64::from(self.choices.next());
-        let facts = Facts {
+        let facts = NodeFacts {
             name: Label::new("rogue").expect("a label"),
             version: Label::new(starling_crdt::base::feature::VERSION).expect("a label"),
             addresses: Vec::new(),
@@ -297,8 +298,8 @@ impl Life<'_> {
             change_count: u64::MAX - number,
             commit: number,
         };
-        let lost = Lost { author: self.replica.key(), counter: number << 56 };
-        let heartbeat = Beacon {
+        let lost = LossReport { author: self.replica.key(), counter: number << 56 };
+        let heartbeat = Heartbeat {
             space: self.space,
             author: self.rogue.key(),
             counter: number,
@@ -309,8 +310,8 @@ impl Life<'_> {
             time: WallTime(i64::MAX),
             signature: Signature([0; 64]),
         };
-        let heartbeat = ByteVec::from(VerifiedBeacon::sign(heartbeat, &self.rogue.identity).to_bytes());
-        self.gossip(Frame::Beacon(heartbeat).seal(&self.rogue.epoch));
+        let heartbeat = ByteVec::from(VerifiedHeartbeat::sign(heartbeat, &self.rogue.identity).to_bytes());
+        self.gossip(Frame::Heartbeat(heartbeat).seal(&self.rogue.epoch));
     }
 
     /// Reads a document and reports its invalid changes to the replica.
@@ -348,7 +349,7 @@ impl Life<'_> {
             },
             6 => {
                 let ticket = RequestTicket(self.count.saturating_sub(u64::from(self.choices.next())));
-                return self.inputs.push(Input::GivenUp { ticket, space: Some(space) });
+                return self.inputs.push(Input::Cancelled { ticket, space: Some(space) });
             }
             _ => LocalRequest::wait(space, None, Nodes::Reachable, timeout),
         };

@@ -30,17 +30,17 @@ impl<S: Store> Side<'_, S> {
         let outputs = self.replica.advance(now(at), std::mem::take(&mut self.inputs)).expect("memory");
         for output in outputs {
             match output {
-                Output::Ask { peer: asked, id, body } if asked == peer => {
+                Output::SendRequest { peer: asked, id, body } if asked == peer => {
                     other.inputs.push(decode_request(other.replica, own, id, &body));
                 }
-                Output::Ask { peer, id, .. } => {
+                Output::SendRequest { peer, id, .. } => {
                     let answer = Err("nobody is there".to_owned());
-                    self.inputs.push(Input::Answered { peer, id, answer });
+                    self.inputs.push(Input::Response { peer, id, answer });
                 }
-                Output::Answer { peer: asker, id, body } if asker == peer => {
+                Output::SendResponse { peer: asker, id, body } if asker == peer => {
                     decode_message::<Response>(&body).expect("a replica's answer is readable");
-                    let answer = other.replica.screener().screen_answer(&body);
-                    other.inputs.push(Input::Answered { peer: own, id, answer: Ok(answer) });
+                    let answer = other.replica.validator().validate_response(&body);
+                    other.inputs.push(Input::Response { peer: own, id, answer: Ok(answer) });
                 }
                 _ => {}
             }

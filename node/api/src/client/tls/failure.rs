@@ -33,7 +33,7 @@ pub(super) fn explain(error: &io::Error) -> HandshakeError {
 
 fn certificate(error: &CertificateError) -> (String, Option<&'static str>) {
     let between =
-        |a: &UnixTime, b: &UnixTime| duration::told(Duration::from_secs(a.as_secs().abs_diff(b.as_secs())));
+        |a: &UnixTime, b: &UnixTime| duration::format(Duration::from_secs(a.as_secs().abs_diff(b.as_secs())));
     match error {
         CertificateError::ExpiredContext { time, not_after } => (
             format!("the server's certificate, or an issuer's, expired {} ago", between(time, not_after)),

@@ -21,7 +21,7 @@ use starling_crdt::store::tables::walk_prefix;
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table};
 use starling_crdt::view::{ReadFault, Reader};
 use starling_store::backend::LossyBackend;
-use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};
+use starling_store::{Checkpointing, OpenError, RedbStore, StoreOptions};
 
 /// Steps in the workload. The first creates the space.
 pub const STEPS: usize = 9;
@@ -42,8 +42,8 @@ pub type Shown = BTreeMap<String, String>;
 pub fn options() -> StoreOptions {
     // WAL segments fill after a few commits, so the workload covers checkpoints as well as appends. Inline checkpoints
     // keep the order of operations deterministic.
-    let takeover = Takeover::InTurn;
-    StoreOptions { cache_bytes: 64 * 1024, log_bytes: 32 * 1024, takeover, ..StoreOptions::create(ID) }
+    let checkpointing = Checkpointing::InTurn;
+    StoreOptions { cache_bytes: 64 * 1024, wal_bytes: 32 * 1024, checkpointing, ..StoreOptions::create(ID) }
 }
 
 /// A running node.

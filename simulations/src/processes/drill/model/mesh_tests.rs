@@ -12,7 +12,7 @@ use starling_crdt::view::ChangeFilter;
 use starling_testkit::mesh::Mesh;
 
 use super::*;
-use crate::scenario::rng::{Chance, Draws, Purpose};
+use crate::scenario::rng::{Purpose, RandomSource, RandomStream};
 
 /// The number of recent writes among which an undo chooses, as in a drill.
 const RECENT: usize = 3;
@@ -39,7 +39,7 @@ struct Trial<'a> {
     mesh: &'a mut Mesh,
     space: SpaceId,
     name: DocumentName,
-    draws: Draws,
+    draws: RandomStream,
     /// The few verbs and fields of this document, so that its commands often meet.
     verbs: Vec<Verb>,
     places: Vec<Place>,
@@ -257,7 +257,7 @@ fn try_seed(seed: u64) -> Result<usize, String> {
     mesh.run(Duration::from_secs(2));
     let mut operations = 0;
     for document in 0..DOCUMENTS {
-        let mut draws = Chance::new(seed).stream(Purpose::Workload, document, 0);
+        let mut draws = RandomSource::new(seed).stream(Purpose::Workload, document, 0);
         let mut verbs = Vec::from_iter((0..draws.between(2, 5)).filter_map(|_| draws.pick(&VERBS).copied()));
         verbs.push(Verb::Undo);
         let places =

@@ -10,7 +10,7 @@ use super::{Hidden, OverdueEdits, ReadFault, Reader, ShownEdits};
 use crate::base::codec;
 use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::base::time::WallTime;
-use crate::document::{PastChange, PoisonReason};
+use crate::document::{PastChange, RejectionReason};
 use crate::history::chunk::ChangeChunk;
 use crate::history::delta::Delta;
 use crate::history::incarnation::Incarnation;
@@ -27,9 +27,8 @@ const DESCENDANT_COUNTS_MAX: usize = 64;
 const FORK_ROWS_MAX: usize = 16;
 
 /// A quarantined change.
-#[doc(alias = "quarantined")]
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct KeptOut {
+pub struct QuarantinedChange {
     /// Its hash.
     pub change: ChangeHash,
     /// Human-readable reason.
@@ -39,7 +38,7 @@ pub struct KeptOut {
     /// Detection time, by this node's clock.
     pub since: Option<WallTime>,
     /// Its author, verified by signature.
-    pub writer: KeptOutWriter,
+    pub writer: QuarantinedWriter,
     /// Its direct dependencies that are also quarantined.
     pub rests_on: Vec<ChangeHash>,
     /// Number of quarantined changes that descend from it; absent if not counted.
@@ -47,9 +46,8 @@ pub struct KeptOut {
 }
 
 /// The authorship of a quarantined change.
-#[doc(alias = "quarantined")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct KeptOutWriter {
+pub struct QuarantinedWriter {
     /// The author.
     pub author: AuthorKey,
     /// The actor.
@@ -61,14 +59,13 @@ pub struct KeptOutWriter {
 }
 
 /// The quarantined changes of one document.
-#[doc(alias = "quarantined")]
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct KeptOutDocument {
+pub struct QuarantinedDocument {
     /// The document.
     pub document: DocumentName,
     /// Changes that are at fault themselves, then their descendants, each in causal order. Edits that are no longer in
     /// history come last.
-    pub changes: Vec<KeptOut>,
+    pub changes: Vec<QuarantinedChange>,
     /// Number of further changes that are not listed.
     pub more: u64,
 }
@@ -89,11 +86,10 @@ pub struct KeptFork {
 /// A pagination cursor for forks.
 pub type ForkPlace = (DocumentName, Actor, u64);
 
-/// Quarantine and fork counts of a space. Counting stops at [`KeptOutCounts::MOST`] changes and
-/// [`KeptOutCounts::FORKS_MOST`] forks, so the true numbers may be higher.
-#[doc(alias = "quarantined")]
+/// Quarantine and fork counts of a space. Counting stops at [`QuarantineCounts::MOST`] changes and
+/// [`QuarantineCounts::FORKS_MOST`] forks, so the true numbers may be higher.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct KeptOutCounts {
+pub struct QuarantineCounts {
     /// Changes in quarantine, except those that a removal or a fork put there.
     pub quarantined: u64,
     /// Those among them that this node could not build and others may show.
@@ -102,7 +98,7 @@ pub struct KeptOutCounts {
     pub forks: u64,
 }
 
-impl KeptOutCounts {
+impl QuarantineCounts {
     /// Cap on the count of changes.
     pub const MOST: u64 = 1_000;
     /// Cap on the count of forks. Counting them reads their proofs.
@@ -114,8 +110,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`ReadFault`].
-    #[doc(alias = "quarantined")]
-    pub fn kept_out_counts(&self, space: SpaceId) -> Result<KeptOutCounts, ReadFault> {
+    pub fn quarantine_counts(&self, space: SpaceId) -> Result<QuarantineCounts, ReadFault> {
         let index = self.space(space)?.index;
         let all = index.all();
         let end = after_prefix(&all);
@@ -126,11 +121,11 @@ impl Reader {
         let mut diverged = 0;
         Hidden::each_invalid(self.store(), index, |row| {
             invalid += 1;
-            diverged += u64::from(row.code.as_deref().is_some_and(PoisonReason::code_diverges));
+            diverged += u64::from(row.code.as_deref().is_some_and(RejectionReason::code_diverges));
         })?;
-        Ok(KeptOutCounts {
-            quarantined: KeptOutCounts::MOST.min(invalid),
-            diverged: KeptOutCounts::MOST.min(diverged),
+        Ok(QuarantineCounts {
+            quarantined: QuarantineCounts::MOST.min(invalid),
+            diverged: QuarantineCounts::MOST.min(diverged),
             forks,
         })
     }
@@ -140,13 +135,12 @@ impl Reader {
     ///
     /// # Errors
     /// [`ReadFault`], also if its history cannot be read.
-    #[doc(alias = "quarantined")]
-    pub fn kept_out(
+    pub fn quarantined(
         &self,
         space: SpaceId,
         document: Option<&DocumentName>,
         after: Option<&DocumentName>,
-    ) -> Result<Option<KeptOutDocument>, ReadFault> {
+    ) -> Result<Option<QuarantinedDocument>, ReadFault> {
         let index = self.space(space)?.index;
         let name = match document {
             Some(name) if after.is_none() => name.clone(),
@@ -179,7 +173,7 @@ impl Reader {
         });
         if rows.is_empty() {
             let has_any = more > 0 || !changes.is_empty();
-            return Ok(has_any.then_some(KeptOutDocument { document: name, changes, more }));
+            return Ok(has_any.then_some(QuarantinedDocument { document: name, changes, more }));
         }
         let tips = frontier(self.store(), index, &name)?;
         let shown = Source { store: self.store(), space: index, name: &name }.shown(&tips)?;
@@ -197,7 +191,7 @@ impl Reader {
         name: &DocumentName,
         mut rows: BTreeMap<ChangeHash, QuarantineRecord>,
         chunks: &[ChangeChunk],
-    ) -> Result<KeptOutDocument, ReadFault> {
+    ) -> Result<QuarantinedDocument, ReadFault> {
         let kept: BTreeSet<ChangeHash> = rows.keys().copied().collect();
         let dependents = dependents(chunks, &kept);
         let mut listed: Vec<&ChangeChunk> =
@@ -228,12 +222,12 @@ impl Reader {
                 continue;
             };
             let counted = row.code.is_some() && changes.len() < DESCENDANT_COUNTS_MAX;
-            changes.push(KeptOut {
+            changes.push(QuarantinedChange {
                 change: chunk.hash,
                 reason: row.reason,
                 code: row.code,
                 since: row.since,
-                writer: KeptOutWriter {
+                writer: QuarantinedWriter {
                     author: *author,
                     actor: chunk.actor,
                     seq: chunk.seq,
@@ -243,7 +237,7 @@ impl Reader {
                 holds_back: counted.then(|| descendant_count(&dependents, chunk.hash)),
             });
         }
-        Ok(KeptOutDocument { document: name.clone(), changes, more: rows.len() as u64 })
+        Ok(QuarantinedDocument { document: name.clone(), changes, more: rows.len() as u64 })
     }
 
     /// Returns a page of proven forks after the cursor `after`, ordered by document and actor, and the next cursor.
@@ -300,12 +294,20 @@ impl Reader {
 fn describe_dropped(
     Hidden { change, row, author, edit, .. }: Hidden,
     edits: &BTreeMap<ChangeHash, String>,
-) -> Option<KeptOut> {
+) -> Option<QuarantinedChange> {
     let QuarantineRecord { mut reason, code, since, .. } = row;
     let text =
         edits.get(&change).map_or("its values were erased, so it can only be dismissed", String::as_str);
     reason.extend(edit.map(|_| format!(": {text}")));
-    Some(KeptOut { change, reason, code, since, writer: author?, rests_on: Vec::new(), holds_back: None })
+    Some(QuarantinedChange {
+        change,
+        reason,
+        code,
+        since,
+        writer: author?,
+        rests_on: Vec::new(),
+        holds_back: None,
+    })
 }
 
 /// Maps each quarantined change to its direct quarantined dependents.
@@ -345,15 +347,15 @@ mod tests {
         let mut rows = WriteBatch::default();
         let known = SpaceRecord { index, genesis: Vec::new(), epoch_key: [0; 32], ticket: None };
         rows.put(Table::Spaces, space.0.to_vec(), codec::encode(&known));
-        let reasons = [PoisonReason::NoRoom, PoisonReason::Crash, PoisonReason::TooDeep];
+        let reasons = [RejectionReason::NoRoom, RejectionReason::Crash, RejectionReason::TooDeep];
         for (number, reason) in (0..).zip(reasons) {
             let code = Some(reason.code().to_owned());
             let row = QuarantineRecord { reason: reason.to_string(), code, since: None, rules: None };
             let key = index.quarantined(&name, ChangeHash([number; 32]));
             rows.put(Table::Quarantine, key, codec::encode(&row));
         }
-        let late = QuarantineRecord { code: Some(REVOKED.into()), ..QuarantineRecord::of_what_rests(None) };
-        for number in 0..KeptOutCounts::MOST {
+        let late = QuarantineRecord { code: Some(REVOKED.into()), ..QuarantineRecord::of_descendant(None) };
+        for number in 0..QuarantineCounts::MOST {
             let earlier = DocumentName::new(format!("a{number}")).expect("a sound name");
             rows.put(
                 Table::Quarantine,
@@ -366,7 +368,7 @@ mod tests {
         }
         let mut store = MemoryStore::new(StoreId([1; 16]));
         store.commit(&rows).expect("memory");
-        let counts = Reader::new(store.reader(), 0).kept_out_counts(space).expect("memory");
-        assert_eq!((counts.quarantined, counts.diverged, counts.forks), (3, 2, KeptOutCounts::FORKS_MOST));
+        let counts = Reader::new(store.reader(), 0).quarantine_counts(space).expect("memory");
+        assert_eq!((counts.quarantined, counts.diverged, counts.forks), (3, 2, QuarantineCounts::FORKS_MOST));
     }
 }

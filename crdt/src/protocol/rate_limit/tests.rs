@@ -14,7 +14,7 @@ fn at(seconds: u64) -> Moment {
 
 #[test]
 fn one_peer_at_its_limit_takes_nothing_from_another() {
-    let mut budget = Budget::new();
+    let mut budget = RateLimiter::new();
     while budget.charge(at(0), who(1), Usage::Request).is_ok() {}
     let over = budget.charge(at(0), who(1), Usage::Request).unwrap_err();
     assert_eq!(over.retry_after, Duration::from_millis(5));
@@ -32,10 +32,10 @@ fn each_use_is_limited_to_its_burst_and_rate() {
         (Usage::Confirm(16), CONFIRMS, 16),
         (Usage::BytesServed(chunk), BYTES_SERVED, chunk),
         (Usage::Join, JOINS, 1),
-        (Usage::Unopened, UNOPENED, 1),
+        (Usage::Unopened, UNDECRYPTABLE, 1),
         (Usage::Statements(7), STATEMENTS, 7),
     ] {
-        let mut budget = Budget::new();
+        let mut budget = RateLimiter::new();
         let mut served = 0;
         for tenth in 0..100 {
             let now = Moment(tenth * 100_000);
@@ -50,12 +50,12 @@ fn each_use_is_limited_to_its_burst_and_rate() {
 
 #[test]
 fn offences_add_up_from_ignoring_to_disconnecting_to_blocking() {
-    let mut budget = Budget::new();
-    let mut add = |offence| budget.offend(at(0), who(1), offence);
-    assert_eq!(add(Offence::SequenceViolation), OffenceAction::Ignore);
-    assert_eq!(add(Offence::StructureViolation), OffenceAction::Disconnect);
-    assert_eq!(add(Offence::Garbage), OffenceAction::Disconnect);
-    assert_eq!(add(Offence::BadSignature), OffenceAction::Block(Duration::from_secs(60)));
+    let mut budget = RateLimiter::new();
+    let mut add = |offence| budget.record_violation(at(0), who(1), offence);
+    assert_eq!(add(Offence::SequenceViolation), Penalty::Ignore);
+    assert_eq!(add(Offence::StructureViolation), Penalty::Disconnect);
+    assert_eq!(add(Offence::Garbage), Penalty::Disconnect);
+    assert_eq!(add(Offence::BadSignature), Penalty::Block(Duration::from_secs(60)));
     let standing = budget.standing(at(0), who(1)).unwrap();
     assert_eq!((standing.offences, standing.blocks), (4, 1));
     assert_eq!(budget.standing(at(0), who(2)), None);
@@ -64,11 +64,10 @@ fn offences_add_up_from_ignoring_to_disconnecting_to_blocking() {
 #[test]
 fn a_forgery_disconnects_at_once_and_an_equivocation_does_not() {
     for offence in Offence::ALL {
-        let action = Budget::new().offend(at(0), who(1), offence);
+        let action = RateLimiter::new().record_violation(at(0), who(1), offence);
         let forged =
             [Offence::Garbage, Offence::BadSignature, Offence::OversizedFrame, Offence::ForeignActor];
-        let expected =
-            if forged.contains(&offence) { OffenceAction::Disconnect } else { OffenceAction::Ignore };
+        let expected = if forged.contains(&offence) { Penalty::Disconnect } else { Penalty::Ignore };
         assert_eq!(action, expected, "{}", offence.code());
     }
     let codes: std::collections::BTreeSet<_> = Offence::ALL.map(Offence::code).into();
@@ -78,14 +77,14 @@ fn a_forgery_disconnects_at_once_and_an_equivocation_does_not() {
 
 #[test]
 fn offences_fade_however_they_are_spaced() {
-    let mut slow = Budget::new();
+    let mut slow = RateLimiter::new();
     for minute in 0..1_000 {
-        let action = slow.offend(at(minute * 600), who(1), Offence::StructureViolation);
-        assert_eq!(action, OffenceAction::Ignore);
+        let action = slow.record_violation(at(minute * 600), who(1), Offence::StructureViolation);
+        assert_eq!(action, Penalty::Ignore);
     }
     // Points also decay over intervals shorter than a second.
-    let mut quick = Budget::new();
-    quick.offend(Moment(0), who(1), Offence::Flood);
+    let mut quick = RateLimiter::new();
+    quick.record_violation(Moment(0), who(1), Offence::Flood);
     let before = quick.standing(Moment(0), who(1)).unwrap().score;
     assert!(quick.standing(Moment(500_000), who(1)).unwrap().score < before);
     assert_eq!(quick.standing(at(10_000), who(1)).unwrap().score, 0);
@@ -94,10 +93,10 @@ fn offences_fade_however_they_are_spaced() {
 
 #[test]
 fn blocks_grow_and_stay_below_an_hour() {
-    let mut budget = Budget::new();
+    let mut budget = RateLimiter::new();
     let mut blocks = Vec::new();
     for n in 0..100 {
-        if let OffenceAction::Block(time) = budget.offend(at(n), who(1), Offence::Garbage) {
+        if let Penalty::Block(time) = budget.record_violation(at(n), who(1), Offence::Garbage) {
             blocks.push(time.as_secs());
         }
     }
@@ -107,8 +106,8 @@ fn blocks_grow_and_stay_below_an_hour() {
 
 #[test]
 fn the_number_remembered_is_bounded_and_offenders_stay_longest() {
-    let mut budget = Budget::new();
-    budget.offend(at(0), who(0), Offence::Garbage);
+    let mut budget = RateLimiter::new();
+    budget.record_violation(at(0), who(0), Offence::Garbage);
     for n in 1..PEERS_MEASURED_MAX as u64 * 2 {
         budget.charge(at(1), who(n), Usage::Request).unwrap();
     }

@@ -37,13 +37,15 @@ impl DeltaRefused {
 ///
 /// # Errors
 /// [`DeltaRefused`].
-#[doc(alias = "validate")]
-pub fn screen_delta(delta: Delta, incarnation: &VerifiedIncarnation) -> Result<VerifiedDelta, DeltaRefused> {
+pub fn validate_delta(
+    delta: Delta,
+    incarnation: &VerifiedIncarnation,
+) -> Result<VerifiedDelta, DeltaRefused> {
     check_changes(VerifiedDelta::verify(delta, incarnation)?)
 }
 
-/// Like [`screen_delta`] for each, but faster.
-pub(crate) fn screen_deltas(
+/// Like [`validate_delta`] for each, but faster.
+pub(crate) fn validate_deltas(
     deltas: Vec<(Delta, &VerifiedIncarnation)>,
 ) -> impl Iterator<Item = Result<VerifiedDelta, DeltaRefused>> + use<> {
     VerifiedDelta::verify_all(deltas).into_iter().map(|verified| check_changes(verified?))
@@ -69,7 +71,7 @@ fn check_changes(mut verified: VerifiedDelta) -> Result<VerifiedDelta, DeltaRefu
 ///
 /// # Errors
 /// [`DeltaRefused`]: the store is damaged.
-pub(crate) fn screen_stored_delta(
+pub(crate) fn validate_stored_delta(
     delta: Delta,
     incarnation: &VerifiedIncarnation,
 ) -> Result<VerifiedDelta, DeltaRefused> {
@@ -84,7 +86,6 @@ pub(crate) fn screen_stored_delta(
 ///
 /// # Errors
 /// [`DeltaRefused::Codec`].
-#[doc(alias = "decode")]
-pub fn screen_encoded_delta(bytes: &[u8]) -> Result<Delta, DeltaRefused> {
+pub fn decode_delta(bytes: &[u8]) -> Result<Delta, DeltaRefused> {
     Ok(codec::decode(bytes, "delta")?)
 }

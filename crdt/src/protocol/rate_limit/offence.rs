@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Standing;
+use super::PenaltyScore;
 use crate::base::backoff::Backoff;
 use crate::base::time::Moment;
 
@@ -21,7 +21,6 @@ const BLOCK_MAX: Duration = Duration::from_secs(60 * 60);
 ///
 /// Unknown versions, unknown statement kinds and missing dependencies are not violations, because honest nodes cause
 /// them too.
-#[doc(alias = "protocol violation")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Offence {
     /// Bytes that do not decode as a message.
@@ -92,9 +91,8 @@ impl Offence {
 }
 
 /// The action to take after a protocol violation.
-#[doc(alias = "penalty")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum OffenceAction {
+pub enum Penalty {
     /// Reject the message only.
     Ignore,
     /// Close the connection.
@@ -113,7 +111,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn add(&mut self, now: Moment, offence: Offence) -> OffenceAction {
+    pub(super) fn add(&mut self, now: Moment, offence: Offence) -> Penalty {
         self.score = self.decayed(now).saturating_add(offence.weight());
         self.at = now;
         self.offences = self.offences.saturating_add(1);
@@ -122,16 +120,16 @@ impl Record {
             self.blocks = self.blocks.saturating_add(1);
             // Reset the score below the thresholds, or the first violation after the block would block the peer again.
             self.score = DISCONNECT_AT - 1;
-            OffenceAction::Block(time)
+            Penalty::Block(time)
         } else if self.score >= DISCONNECT_AT {
-            OffenceAction::Disconnect
+            Penalty::Disconnect
         } else {
-            OffenceAction::Ignore
+            Penalty::Ignore
         }
     }
 
-    pub(super) fn standing(&self, now: Moment) -> Standing {
-        Standing { score: self.decayed(now), offences: self.offences, blocks: self.blocks }
+    pub(super) fn standing(&self, now: Moment) -> PenaltyScore {
+        PenaltyScore { score: self.decayed(now), offences: self.offences, blocks: self.blocks }
     }
 
     fn decayed(&self, now: Moment) -> u64 {

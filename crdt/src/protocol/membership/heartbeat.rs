@@ -10,15 +10,14 @@ use crate::base::bounded::decode_list;
 use crate::base::codec::{CodecError, Signable, decode, encode};
 use crate::base::id::{AuthorKey, SpaceId};
 use crate::base::identity::{BadSignature, Identity, Signature, verify};
-use crate::base::limits::{BEACON_BYTES_MAX, BEACON_LOST_MAX};
+use crate::base::limits::{HEARTBEAT_BYTES_MAX, HEARTBEAT_LOST_MAX};
 use crate::base::time::WallTime;
 use crate::charter::Label;
 
 /// The status that a node reports in its heartbeat.
-#[doc(alias = "NodeStatus")]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
-pub struct Facts {
+pub struct NodeFacts {
     /// The node's name.
     #[n(0)]
     pub name: Label,
@@ -46,10 +45,9 @@ pub struct Facts {
 }
 
 /// A loss report: the sender's connection to a neighbour broke.
-#[doc(alias = "LossReport")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
-pub struct Lost {
+pub struct LossReport {
     /// The lost neighbour.
     #[n(0)]
     pub author: AuthorKey,
@@ -60,10 +58,9 @@ pub struct Lost {
 }
 
 /// A heartbeat as received. Only its encoding has been checked.
-#[doc(alias = "heartbeat")]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
-pub struct Beacon {
+pub struct Heartbeat {
     /// The space.
     #[n(0)]
     pub space: SpaceId,
@@ -75,7 +72,7 @@ pub struct Beacon {
     pub counter: u64,
     /// The sender's status.
     #[n(3)]
-    pub facts: Facts,
+    pub facts: NodeFacts,
     /// Expected time until the next heartbeat, in milliseconds.
     #[n(4)]
     pub period_ms: u32,
@@ -84,35 +81,34 @@ pub struct Beacon {
     pub leaving: bool,
     /// Neighbours that the sender has just lost; at most 16.
     #[cbor(n(6), decode_with = "decode_lost")]
-    pub lost: Vec<Lost>,
+    pub lost: Vec<LossReport>,
     /// Send time by the sender's clock. Failure detection does not use it.
     #[n(7)]
     pub time: WallTime,
-    /// Signature of [`Beacon::signable`] by the author.
+    /// Signature of [`Heartbeat::signable`] by the author.
     #[n(8)]
     pub signature: Signature,
 }
 
-fn decode_lost<'b, C>(d: &mut Decoder<'b>, ctx: &mut C) -> Result<Vec<Lost>, minicbor::decode::Error> {
-    decode_list(d, ctx, BEACON_LOST_MAX, "lost neighbours")
+fn decode_lost<'b, C>(d: &mut Decoder<'b>, ctx: &mut C) -> Result<Vec<LossReport>, minicbor::decode::Error> {
+    decode_list(d, ctx, HEARTBEAT_LOST_MAX, "lost neighbours")
 }
 
 /// An error from decoding or verifying a heartbeat.
-#[doc(alias = "HeartbeatError")]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum BeaconError {
+pub enum HeartbeatError {
     /// The encoding is malformed, or a field exceeds its limit.
     #[error(transparent)]
     Codec(#[from] CodecError),
     /// The heartbeat exceeds the size limit.
-    #[error("heartbeat of {0} bytes exceeds the limit of {BEACON_BYTES_MAX}")]
+    #[error("heartbeat of {0} bytes exceeds the limit of {HEARTBEAT_BYTES_MAX}")]
     TooLong(usize),
     /// The signature does not match.
     #[error(transparent)]
     Signature(#[from] BadSignature),
 }
 
-impl Beacon {
+impl Heartbeat {
     /// The bytes that the author signs.
     pub fn signable(&self) -> Signable {
         let facts = &self.facts;
@@ -151,10 +147,10 @@ impl Beacon {
     /// Decodes a heartbeat without checking its signature. Unknown fields are skipped.
     ///
     /// # Errors
-    /// [`BeaconError`], but never for the signature.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, BeaconError> {
-        if bytes.len() > BEACON_BYTES_MAX {
-            return Err(BeaconError::TooLong(bytes.len()));
+    /// [`HeartbeatError`], but never for the signature.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, HeartbeatError> {
+        if bytes.len() > HEARTBEAT_BYTES_MAX {
+            return Err(HeartbeatError::TooLong(bytes.len()));
         }
         Ok(decode(bytes, "beacon")?)
     }
@@ -163,38 +159,37 @@ impl Beacon {
     ///
     /// # Errors
     /// [`BadSignature`] when it does not match.
-    pub fn verify(self) -> Result<VerifiedBeacon, BadSignature> {
+    pub fn verify(self) -> Result<VerifiedHeartbeat, BadSignature> {
         verify(self.author, &self.signable(), &self.signature)?;
-        Ok(VerifiedBeacon(Arc::new(self)))
+        Ok(VerifiedHeartbeat(Arc::new(self)))
     }
 }
 
 /// A heartbeat with a valid signature. Clones share one allocation, because each member's latest heartbeat is retained.
-#[doc(alias = "VerifiedHeartbeat")]
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct VerifiedBeacon(Arc<Beacon>);
+pub struct VerifiedHeartbeat(Arc<Heartbeat>);
 
-impl VerifiedBeacon {
+impl VerifiedHeartbeat {
     /// Decodes a heartbeat and checks its signature.
     ///
     /// # Errors
-    /// [`BeaconError`] if the encoding or the signature is invalid.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, BeaconError> {
-        Ok(Beacon::from_bytes(bytes)?.verify()?)
+    /// [`HeartbeatError`] if the encoding or the signature is invalid.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, HeartbeatError> {
+        Ok(Heartbeat::from_bytes(bytes)?.verify()?)
     }
 
     /// Signs a heartbeat, overwriting its `author` and `signature` fields.
-    pub fn sign(mut beacon: Beacon, author: &Identity) -> Self {
-        beacon.author = author.key();
-        beacon.signature = author.sign(&beacon.signable());
-        Self(Arc::new(beacon))
+    pub fn sign(mut heartbeat: Heartbeat, author: &Identity) -> Self {
+        heartbeat.author = author.key();
+        heartbeat.signature = author.sign(&heartbeat.signable());
+        Self(Arc::new(heartbeat))
     }
 }
 
-impl Deref for VerifiedBeacon {
-    type Target = Beacon;
+impl Deref for VerifiedHeartbeat {
+    type Target = Heartbeat;
 
-    fn deref(&self) -> &Beacon {
+    fn deref(&self) -> &Heartbeat {
         &self.0
     }
 }

@@ -11,7 +11,7 @@ mod offence;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use offence::{Offence, OffenceAction};
+pub use offence::{Offence, Penalty};
 
 use crate::base::bucket::Bucket;
 pub use crate::base::bucket::Rate;
@@ -38,8 +38,7 @@ pub const STATEMENTS: Rate = Rate { per_second: 50, burst: 8_192 };
 
 /// Rate limit on a neighbour's gossip that fails to decrypt with the topic key. Nodes never forward such gossip, so
 /// apart from random corruption it originates at the neighbour. Payloads encrypted by a newer version do not count.
-#[doc(alias = "UNDECRYPTABLE")]
-pub const UNOPENED: Rate = Rate { per_second: 10, burst: 200 };
+pub const UNDECRYPTABLE: Rate = Rate { per_second: 10, burst: 200 };
 /// Rate of throttled requests above which a peer is considered to be flooding. An honest node waits for the retry
 /// delay, except that its range comparisons, up to 64 at a time, may retry after 100 ms.
 pub const REFUSALS: Rate = Rate { per_second: 1_000, burst: 4_000 };
@@ -66,18 +65,16 @@ pub enum Usage {
 }
 
 /// The peer has exceeded a rate limit.
-#[doc(alias = "RateLimited")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("rate limit exceeded: try again after {} ms", retry_after.as_millis())]
-pub struct OverBudget {
+pub struct RateLimited {
     /// Time until the request fits within the limit.
     pub retry_after: Duration,
 }
 
 /// The penalty score and violation counts of a peer or author.
-#[doc(alias = "penalty score")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Standing {
+pub struct PenaltyScore {
     /// Penalty points after decay, in thousandths.
     pub score: u64,
     /// Total protocol violations since the peer was first tracked.
@@ -101,13 +98,12 @@ struct Account {
 }
 
 /// Rate limiter and penalty tracker for peers and authors.
-#[doc(alias = "rate limiter")]
 #[derive(Debug, Default)]
-pub struct Budget {
+pub struct RateLimiter {
     accounts: BTreeMap<AuthorKey, Account>,
 }
 
-impl Budget {
+impl RateLimiter {
     /// Creates an empty budget.
     pub fn new() -> Self {
         Self::default()
@@ -116,35 +112,34 @@ impl Budget {
     /// Charges `usage` to `peer`.
     ///
     /// # Errors
-    /// [`OverBudget`] if the rate limit is exceeded. Nothing is charged, and the caller should skip the work.
-    pub fn charge(&mut self, now: Moment, peer: AuthorKey, usage: Usage) -> Result<(), OverBudget> {
+    /// [`RateLimited`] if the rate limit is exceeded. Nothing is charged, and the caller should skip the work.
+    pub fn charge(&mut self, now: Moment, peer: AuthorKey, usage: Usage) -> Result<(), RateLimited> {
         let account = self.account(now, peer);
         let taken = match usage {
             Usage::Request => account.requests.take(now, REQUESTS, 1),
             Usage::Confirm(documents) => account.confirms.take(now, CONFIRMS, documents.max(1)),
             Usage::Refusal => account.refusals.take(now, REFUSALS, 1),
-            Usage::Unopened => account.unopened.take(now, UNOPENED, 1),
+            Usage::Unopened => account.unopened.take(now, UNDECRYPTABLE, 1),
             Usage::BytesServed(bytes) => account.bytes_served.take(now, BYTES_SERVED, bytes),
             Usage::HistoryRead(bytes) => account.history_read.take(now, HISTORY_READ, bytes),
             Usage::Join => account.joins.take(now, JOINS, 1),
             Usage::Statements(count) => account.statements.take(now, STATEMENTS, count),
         };
-        taken.map_err(|retry_after| OverBudget { retry_after })
+        taken.map_err(|retry_after| RateLimited { retry_after })
     }
 
     /// Records a protocol violation by `author` and returns the action to take.
-    #[doc(alias = "record_violation")]
-    pub fn offend(&mut self, now: Moment, author: AuthorKey, offence: Offence) -> OffenceAction {
+    pub fn record_violation(&mut self, now: Moment, author: AuthorKey, offence: Offence) -> Penalty {
         self.account(now, author).record.add(now, offence)
     }
 
     /// Returns the penalty score and counts of `author`, if it is tracked.
-    pub fn standing(&self, now: Moment, author: AuthorKey) -> Option<Standing> {
+    pub fn standing(&self, now: Moment, author: AuthorKey) -> Option<PenaltyScore> {
         self.accounts.get(&author).map(|account| account.record.standing(now))
     }
 
     /// Returns the tracked keys with at least one protocol violation, in key order.
-    pub fn offenders(&self, now: Moment) -> impl Iterator<Item = (AuthorKey, Standing)> + '_ {
+    pub fn offenders(&self, now: Moment) -> impl Iterator<Item = (AuthorKey, PenaltyScore)> + '_ {
         let standings = self.accounts.iter().map(move |(a, account)| (*a, account.record.standing(now)));
         standings.filter(|(_, standing)| standing.offences > 0)
     }
@@ -173,7 +168,7 @@ impl Budget {
             requests: Bucket::full(now, REQUESTS),
             confirms: Bucket::full(now, CONFIRMS),
             refusals: Bucket::full(now, REFUSALS),
-            unopened: Bucket::full(now, UNOPENED),
+            unopened: Bucket::full(now, UNDECRYPTABLE),
             bytes_served: Bucket::full(now, BYTES_SERVED),
             history_read: Bucket::full(now, HISTORY_READ),
             joins: Bucket::full(now, JOINS),

@@ -8,8 +8,8 @@ use std::time::Duration;
 use minicbor::bytes::ByteVec;
 
 use super::{
-    Frame, Refused, ScreenedAnnouncement, ScreenedAnswer, ScreenedDelta, ScreenedFrame, ScreenedRequest,
-    ScreenedStatement,
+    Frame, Refused, ValidatedAnnouncement, ValidatedDelta, ValidatedFrame, ValidatedRequest,
+    ValidatedResponse, ValidatedStatement,
 };
 use crate::base::codec::{self, CodecError};
 use crate::base::id::{Actor, SpaceId, Topic};
@@ -18,13 +18,13 @@ use crate::base::seal::{self, EpochKey};
 use crate::charter::VerifiedStatement;
 use crate::history::delta::{Delta, VerifiedAnnouncement};
 use crate::history::incarnation::{Incarnation, IncarnationFault, VerifiedIncarnation};
-use crate::protocol::admission::{screen_deltas, screen_encoded_delta};
-use crate::protocol::membership::{BeaconError, Hearsay, VerifiedBeacon};
+use crate::protocol::admission::{decode_delta, validate_deltas};
+use crate::protocol::membership::{HeartbeatError, RelayedHeartbeat, VerifiedHeartbeat};
 use crate::protocol::sync::confirm::{ACK_BYTES_MAX, Signed};
 use crate::protocol::sync::retention::RetentionAnswer;
 use crate::protocol::sync::{MessageError, Request, Response, decode_message};
 
-/// The keys and incarnations that the replica shares with its screener.
+/// The keys and incarnations that the replica shares with its validator.
 #[derive(Default)]
 struct Shared {
     topics: BTreeMap<Topic, (SpaceId, EpochKey)>,
@@ -42,13 +42,12 @@ const PART_DELTAS: usize = 64;
 pub type Spread<'a> = &'a dyn Fn(&(dyn Fn() + Sync));
 
 /// Stateless validator that decrypts and checks network input on any thread. Clones share their keys and cache.
-#[doc(alias = "validator")]
 #[derive(Clone, Default)]
-pub struct Screener {
+pub struct MessageValidator {
     known: Arc<RwLock<Shared>>,
 }
 
-impl Screener {
+impl MessageValidator {
     /// Registers a space's key and returns its topic.
     pub fn learn_space(&self, space: SpaceId, key: EpochKey) -> Topic {
         let topic = seal::topic(space, &key);
@@ -101,27 +100,26 @@ impl Screener {
     }
 
     /// Decrypts and validates a gossip payload.
-    #[doc(alias = "validate_gossip")]
-    pub fn screen_gossip(&self, topic: Topic, payload: &[u8]) -> (Option<SpaceId>, ScreenedFrame) {
+    pub fn validate_gossip(&self, topic: Topic, payload: &[u8]) -> (Option<SpaceId>, ValidatedFrame) {
         let Some((space, key)) = self.space(topic) else {
-            return (None, ScreenedFrame::Refused(Refused::UnknownTopic));
+            return (None, ValidatedFrame::Refused(Refused::UnknownTopic));
         };
-        (Some(space), self.open(space, &key, payload).unwrap_or_else(ScreenedFrame::Refused))
+        (Some(space), self.open(space, &key, payload).unwrap_or_else(ValidatedFrame::Refused))
     }
 
-    fn open(&self, space: SpaceId, key: &EpochKey, payload: &[u8]) -> Result<ScreenedFrame, Refused> {
-        self.screen_frame(space, codec::decode(&seal::open(key, payload)?, "gossip frame")?)
+    fn open(&self, space: SpaceId, key: &EpochKey, payload: &[u8]) -> Result<ValidatedFrame, Refused> {
+        self.validate_frame(space, codec::decode(&seal::open(key, payload)?, "gossip frame")?)
     }
 
-    fn screen_frame(&self, space: SpaceId, frame: Frame) -> Result<ScreenedFrame, Refused> {
+    fn validate_frame(&self, space: SpaceId, frame: Frame) -> Result<ValidatedFrame, Refused> {
         match frame {
             Frame::Delta { incarnation, delta } => {
                 let incarnation = incarnation.map(|attached| self.verified(attached)).transpose()?;
                 if delta.space != space {
                     return Err(Refused::ForeignSpace);
                 }
-                let screened = self.screen_deltas([Ok((delta, incarnation))].into_iter()).pop();
-                screened.map(ScreenedFrame::Delta).ok_or(Refused::Crash)
+                let validated = self.validate_deltas([Ok((delta, incarnation))].into_iter()).pop();
+                validated.map(ValidatedFrame::Delta).ok_or(Refused::Crash)
             }
             Frame::Deltas(incarnation, deltas, request) => {
                 let incarnation = incarnation.map(|attached| self.verified(attached)).transpose()?;
@@ -129,85 +127,85 @@ impl Screener {
                     return Err(Refused::ForeignSpace);
                 }
                 let deltas = deltas.into_iter().map(|delta| Ok((delta, incarnation.clone())));
-                Ok(ScreenedFrame::Deltas(self.screen_deltas(deltas), request))
+                Ok(ValidatedFrame::Deltas(self.validate_deltas(deltas), request))
             }
-            Frame::Confirmed(answer) => Ok(ScreenedFrame::Confirmed(answer)),
+            Frame::Confirmed(answer) => Ok(ValidatedFrame::Confirmed(answer)),
             Frame::Announcement { incarnation, announcement } => {
                 let attached = incarnation.map(|attached| self.verified(attached)).transpose()?;
                 let known = attached.clone().or_else(|| self.incarnation(announcement.actor));
-                Ok(ScreenedFrame::Announcement(match known {
-                    None => ScreenedAnnouncement::Unverified(announcement),
+                Ok(ValidatedFrame::Announcement(match known {
+                    None => ValidatedAnnouncement::Unverified(announcement),
                     Some(known) => {
                         let verified = VerifiedAnnouncement::verify(announcement, space, &known)?;
-                        ScreenedAnnouncement::Verified(verified, attached)
+                        ValidatedAnnouncement::Verified(verified, attached)
                     }
                 }))
             }
-            Frame::Entry(envelope) => Ok(ScreenedFrame::Entry(Signed::verify(space, envelope)?)),
+            Frame::Entry(envelope) => Ok(ValidatedFrame::Entry(Signed::verify(space, envelope)?)),
             Frame::Statement(bytes) => {
                 let statement = VerifiedStatement::from_bytes(&bytes)?;
                 if statement.space != space {
                     return Err(Refused::ForeignSpace);
                 }
-                Ok(ScreenedFrame::Statement(statement))
+                Ok(ValidatedFrame::Statement(statement))
             }
-            Frame::Beacon(bytes) => {
-                let beacon = VerifiedBeacon::from_bytes(&bytes)?;
-                if beacon.space != space {
+            Frame::Heartbeat(bytes) => {
+                let heartbeat = VerifiedHeartbeat::from_bytes(&bytes)?;
+                if heartbeat.space != space {
                     return Err(Refused::ForeignSpace);
                 }
-                Ok(ScreenedFrame::Beacon(beacon))
+                Ok(ValidatedFrame::Heartbeat(heartbeat))
             }
             Frame::ConfirmRequest(envelope) => {
-                Ok(ScreenedFrame::ConfirmRequest(Signed::verify(space, envelope)?))
+                Ok(ValidatedFrame::ConfirmRequest(Signed::verify(space, envelope)?))
             }
         }
     }
 
     /// Returns one result for each delta, which comes with the incarnation that was attached to it.
-    fn screen_deltas(
+    fn validate_deltas(
         &self,
         deltas: impl Iterator<Item = Result<(Delta, Option<VerifiedIncarnation>), Refused>>,
-    ) -> Vec<ScreenedDelta> {
+    ) -> Vec<ValidatedDelta> {
         let mut to_verify = Vec::new();
         // Each holds the result, or else the incarnations of a delta that is verified below.
         let sorted = Vec::from_iter(deltas.map(|decoded| {
-            let (delta, attached) = decoded.map_err(|refused| Box::new(ScreenedDelta::Refused(refused)))?;
+            let (delta, attached) = decoded.map_err(|refused| Box::new(ValidatedDelta::Refused(refused)))?;
             let Some(known) = attached.clone().or_else(|| self.incarnation(delta.actor)) else {
-                return Err(Box::new(ScreenedDelta::Unverified(delta)));
+                return Err(Box::new(ValidatedDelta::Unverified(delta)));
             };
             to_verify.push(delta);
             Ok((known, attached))
         }));
         let known = sorted.iter().flatten().map(|(known, _)| known);
-        let mut verified = screen_deltas(to_verify.into_iter().zip(known).collect());
+        let mut verified = validate_deltas(to_verify.into_iter().zip(known).collect());
         let results = sorted.into_iter().filter_map(|sorted| match sorted {
             Ok((_, attached)) => Some(match verified.next()? {
-                Ok(delta) => ScreenedDelta::Verified(delta, attached),
-                Err(refused) => ScreenedDelta::Refused(refused.into()),
+                Ok(delta) => ValidatedDelta::Verified(delta, attached),
+                Err(refused) => ValidatedDelta::Refused(refused.into()),
             }),
-            Err(screened) => Some(*screened),
+            Err(validated) => Some(*validated),
         });
         results.collect()
     }
 
     /// Verifies the deltas of a response in parts, which the threads of `spread` take in turn.
-    fn screen_encoded_deltas(
+    fn validate_encoded_deltas(
         &self,
         deltas: &[ByteVec],
         incarnations: &BTreeMap<Actor, VerifiedIncarnation>,
         spread: Spread<'_>,
-    ) -> Vec<ScreenedDelta> {
+    ) -> Vec<ValidatedDelta> {
         let parts = Vec::from_iter(deltas.chunks(PART_DELTAS).map(|part| (part, OnceLock::new())));
         let next = AtomicUsize::new(0);
         let decode = |bytes: &ByteVec| {
-            let delta = screen_encoded_delta(bytes)?;
+            let delta = decode_delta(bytes)?;
             let attached = incarnations.get(&delta.actor).cloned();
             Ok((delta, attached))
         };
         let work = || {
             while let Some((part, result)) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
-                result.get_or_init(|| self.screen_deltas(part.iter().map(decode)));
+                result.get_or_init(|| self.validate_deltas(part.iter().map(decode)));
             }
         };
         if parts.len() > 1 {
@@ -219,13 +217,12 @@ impl Screener {
     }
 
     /// Decodes and validates an anti-entropy response.
-    #[doc(alias = "validate_response")]
-    pub fn screen_answer(&self, bytes: &[u8]) -> ScreenedAnswer {
-        self.screen_answer_on(bytes, &|work| work())
+    pub fn validate_response(&self, bytes: &[u8]) -> ValidatedResponse {
+        self.validate_response_on(bytes, &|work| work())
     }
 
-    /// Like [`Self::screen_answer`], but verifies a large response on the threads of `spread`.
-    pub fn screen_answer_on(&self, bytes: &[u8], spread: Spread<'_>) -> ScreenedAnswer {
+    /// Like [`Self::validate_response`], but verifies a large response on the threads of `spread`.
+    pub fn validate_response_on(&self, bytes: &[u8], spread: Spread<'_>) -> ValidatedResponse {
         match decode_message(bytes) {
             Ok(Response::Deltas { incarnations, deltas, more }) => {
                 let incarnations: BTreeMap<Actor, VerifiedIncarnation> = incarnations
@@ -233,20 +230,20 @@ impl Screener {
                     .filter_map(|incarnation| self.verified(incarnation).ok())
                     .map(|incarnation| (incarnation.actor(), incarnation))
                     .collect();
-                let deltas = self.screen_encoded_deltas(&deltas, &incarnations, spread);
-                ScreenedAnswer::Deltas { incarnations: incarnations.into_values().collect(), deltas, more }
+                let deltas = self.validate_encoded_deltas(&deltas, &incarnations, spread);
+                ValidatedResponse::Deltas { incarnations: incarnations.into_values().collect(), deltas, more }
             }
             Ok(Response::Statements { statements, lacking, more, tips }) => {
-                ScreenedAnswer::Statements { statements: screened(&statements), lacking, more, tips }
+                ValidatedResponse::Statements { statements: validated(&statements), lacking, more, tips }
             }
-            Ok(Response::Joined(statements)) => ScreenedAnswer::Joined(screened(&statements)),
+            Ok(Response::Joined(statements)) => ValidatedResponse::Joined(validated(&statements)),
             Ok(Response::Retention { space, summary, headers, receipts, next }) => {
                 RetentionAnswer::status(space, summary, headers, receipts, next)
-                    .map_or_else(ScreenedAnswer::Malformed, ScreenedAnswer::Retention)
+                    .map_or_else(ValidatedResponse::Malformed, ValidatedResponse::Retention)
             }
-            Ok(Response::Blobs(blobs)) => ScreenedAnswer::Retention(RetentionAnswer::blobs(blobs)),
-            Ok(response) => ScreenedAnswer::Plain(response),
-            Err(error) => ScreenedAnswer::Malformed(error),
+            Ok(Response::Blobs(blobs)) => ValidatedResponse::Retention(RetentionAnswer::blobs(blobs)),
+            Ok(response) => ValidatedResponse::Plain(response),
+            Err(error) => ValidatedResponse::Malformed(error),
         }
     }
 
@@ -254,51 +251,49 @@ impl Screener {
     ///
     /// # Errors
     /// [`MessageError`] if it cannot be decoded.
-    #[doc(alias = "validate_request")]
-    pub fn screen_request(&self, bytes: &[u8]) -> Result<ScreenedRequest, MessageError> {
-        Ok(self.screen(decode_message(bytes)?))
+    pub fn validate_request(&self, bytes: &[u8]) -> Result<ValidatedRequest, MessageError> {
+        Ok(self.validate(decode_message(bytes)?))
     }
 
     /// Validates a decoded request.
-    #[doc(alias = "validate")]
-    pub fn screen(&self, request: Request) -> ScreenedRequest {
-        self.verify_request(request).unwrap_or_else(ScreenedRequest::Refused)
+    pub fn validate(&self, request: Request) -> ValidatedRequest {
+        self.verify_request(request).unwrap_or_else(ValidatedRequest::Refused)
     }
 
     /// Checks signatures only for this node's spaces, so that requests for other spaces cost nothing. Their signed
     /// content is dropped.
-    fn verify_request(&self, request: Request) -> Result<ScreenedRequest, Refused> {
+    fn verify_request(&self, request: Request) -> Result<ValidatedRequest, Refused> {
         let is_held = request.space().is_some_and(|space| self.has_space(space));
         Ok(match request {
-            Request::TakeStatements { space, statements } => ScreenedRequest::TakeStatements {
+            Request::TakeStatements { space, statements } => ValidatedRequest::TakeStatements {
                 space,
-                statements: if is_held { screened(&statements) } else { Vec::new() },
+                statements: if is_held { validated(&statements) } else { Vec::new() },
             },
             Request::Acks { space, acks } => {
                 let acks = acks.into_iter().filter(|(ack, _)| is_held && ack.body.len() <= ACK_BYTES_MAX);
                 let acks = acks.map(|(ack, hops)| Ok((Signed::verify(space, ack)?, hops)));
-                ScreenedRequest::Acks(space, acks.collect::<Result<_, BeaconError>>()?)
+                ValidatedRequest::Acks(space, acks.collect::<Result<_, HeartbeatError>>()?)
             }
             Request::Heartbeats { space, heartbeats } => {
                 let heard = heartbeats.into_iter().filter(|_| is_held).map(|(bytes, age, liveness)| {
-                    let beacon = VerifiedBeacon::from_bytes(&bytes)?;
-                    Ok(Hearsay { beacon, age: Duration::from_millis(age), liveness })
+                    let heartbeat = VerifiedHeartbeat::from_bytes(&bytes)?;
+                    Ok(RelayedHeartbeat { heartbeat, age: Duration::from_millis(age), liveness })
                 });
-                ScreenedRequest::Heartbeats(space, heard.collect::<Result<_, BeaconError>>()?)
+                ValidatedRequest::Heartbeats(space, heard.collect::<Result<_, HeartbeatError>>()?)
             }
             Request::Entries { space, entries } => {
                 let entries = entries.into_iter().filter(|_| is_held);
                 let entries = entries.map(|(entry, left)| Ok((Signed::verify(space, entry)?, left)));
-                ScreenedRequest::Entries(space, entries.collect::<Result<_, BeaconError>>()?)
+                ValidatedRequest::Entries(space, entries.collect::<Result<_, HeartbeatError>>()?)
             }
             Request::Fork { .. } if !is_held => return Err(Refused::UnknownTopic),
             Request::Fork { proof, .. } => {
                 let verified = proof
                     .into_verified()
                     .map_err(|fault| CodecError::Malformed { what: "fork proof", why: fault.to_string() })?;
-                ScreenedRequest::Fork(Box::new(verified))
+                ValidatedRequest::Fork(Box::new(verified))
             }
-            request => ScreenedRequest::Plain(request),
+            request => ValidatedRequest::Plain(request),
         })
     }
 
@@ -308,7 +303,7 @@ impl Screener {
     }
 }
 
-fn screened(statements: &[ByteVec]) -> Vec<ScreenedStatement> {
+fn validated(statements: &[ByteVec]) -> Vec<ValidatedStatement> {
     statements.iter().map(|bytes| VerifiedStatement::from_bytes(bytes)).collect()
 }
 
@@ -321,12 +316,12 @@ mod tests {
     fn a_remembered_certificate_vouches_for_no_other_signature() {
         let known =
             VerifiedIncarnation::sign(&Identity::from_seed(&[1; 32]), SpaceId([1; 32]), [1; 16], Vec::new());
-        let screener = Screener::default();
-        screener.learn_incarnation(known.clone());
+        let validator = MessageValidator::default();
+        validator.learn_incarnation(known.clone());
         let mut attached = known.certificate().clone();
         assert_eq!(attached.claimed_actor(), known.actor());
-        assert_eq!(screener.verified(attached.clone()), Ok(known));
+        assert_eq!(validator.verified(attached.clone()), Ok(known));
         attached.signature.0[0] ^= 1;
-        assert_eq!(screener.verified(attached), Err(BadSignature.into()));
+        assert_eq!(validator.verified(attached), Err(BadSignature.into()));
     }
 }
