@@ -135,13 +135,9 @@ fn fresh_nodes_hear_each_other_without_a_heartbeat() {
     let mut a = Node::new(24, TCP);
     let mut b = Node::new(25, TCP);
     follow(&mut a, &mut b, TOPIC);
-    let start = Instant::now();
     connect(&mut a, &mut b);
-    let connected = start.elapsed();
     a.publish(TOPIC, b"first");
-    b.hear();
-    let heard = start.elapsed();
-    println!("dial to connected {connected:?}, to first gossip {heard:?}");
+    assert_eq!(b.hear().payload, b"first");
 }
 
 #[test]
@@ -156,31 +152,6 @@ fn unfollowed_topics_are_not_delivered() {
     b.share(TOPIC, a.key());
     a.publish(TOPIC, b"again");
     assert_eq!(b.hear().payload, b"again");
-}
-
-/// Prints the latency from publish to receive on loopback.
-fn measure(seed: u8, listen: &str) {
-    let (a, mut b) = pair(seed, listen);
-    let mut latencies: Vec<Duration> = Vec::new();
-    for n in 0..1_000_u32 {
-        let start = Instant::now();
-        a.publish(TOPIC, &[&n.to_be_bytes(), [0; 296].as_slice()].concat());
-        let heard = b.hear();
-        latencies.push(start.elapsed());
-        b.send_verdict(&heard, Verdict::Accept);
-    }
-    latencies.sort();
-    let p50 = latencies[499];
-    let p99 = latencies[989];
-    let max = latencies[999];
-    println!("{listen}: publish to receive, 300 bytes, 1,000 messages: p50 {p50:?} p99 {p99:?} max {max:?}");
-}
-
-#[test]
-fn latency_on_loopback() {
-    let _turn = super::node::heavy_load();
-    measure(28, TCP);
-    measure(30, QUIC);
 }
 
 #[test]
