@@ -100,7 +100,11 @@ impl DocumentWriter for SpaceWriter<'_> {
         name: &DocumentName,
     ) -> Result<(&mut Space, &mut DocumentHistory), Refusal> {
         let space = self.core.spaces.require_mut(self.id)?;
-        let history = self.core.documents.history(&(space.index, name.clone())).ok_or(Refusal::Internal)?;
+        let history = self
+            .core
+            .documents
+            .history(&(space.index, name.clone()))
+            .ok_or_else(|| Refusal::bug("a history stays loaded for the rest of its step"))?;
         Ok((space, history))
     }
 

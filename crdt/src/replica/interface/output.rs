@@ -591,6 +591,17 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    /// Refuses because this process has broken one of its own invariants. A debug build panics with that sentence.
+    ///
+    /// What a damaged store or a peer can cause is plain [`Self::Internal`].
+    #[track_caller]
+    pub(crate) fn bug(invariant: &str) -> Self {
+        if cfg!(debug_assertions) {
+            panic!("broken invariant: {invariant}");
+        }
+        Self::Internal
+    }
+
     /// Returns the reason, and the index of the write at fault if this is a [`Self::AtWrite`].
     pub fn split(&self) -> (&Self, Option<usize>) {
         match self {

@@ -51,7 +51,7 @@ impl Part {
         if let Some(text) = self.packed.as_deref()
             && let Some(value) = value_of(&mut write.to_mut().edit)
         {
-            *value = Json::parse(text).map_err(|_| Refusal::Internal)?;
+            *value = Json::parse(text).map_err(|_| Refusal::bug("a packed value parses again"))?;
         }
         Ok(write)
     }

@@ -99,7 +99,7 @@ impl Core {
     /// Issues an invite and returns its ticket.
     pub(crate) fn invite(&mut self, step: &mut Step<'_>, request: LocalRequest) -> Result<Reply, Refusal> {
         let LocalRequest::Invite { space, role, prefix, uses, expires_in, secret } = request else {
-            return Err(Refusal::Internal);
+            return Err(Refusal::bug("only a request for an invite is routed here"));
         };
         let expires = expires_in.map(|within| {
             let within = i64::try_from(within.as_millis()).unwrap_or(i64::MAX);

@@ -64,7 +64,9 @@ impl Core {
         document: &DocumentName,
     ) -> Result<&mut DocumentHistory, Refusal> {
         let key = self.document_key(space, document)?;
-        self.documents.history(&key).ok_or(Refusal::Internal)
+        self.documents
+            .history(&key)
+            .ok_or_else(|| Refusal::bug("a history stays loaded for the rest of its step"))
     }
 
     /// Saves a loaded document's summary and snapshot if they are due. All its changes must be in the transaction. A

@@ -72,7 +72,10 @@ impl Core {
         document: &DocumentName,
     ) -> Result<Vec<RejectedChange>, WriteError> {
         let key = self.document_key(space, document)?;
-        let history = self.documents.history(&key).ok_or(Refusal::Internal)?;
+        let history = self
+            .documents
+            .history(&key)
+            .ok_or_else(|| Refusal::bug("a history stays loaded for the rest of its step"))?;
         let is_long = Size { changes: history.changes(), bytes: history.change_bytes() }.is_long();
         let heads = history.view_heads();
         let is_slow = takes_long(history);
@@ -80,14 +83,20 @@ impl Core {
         if self.documents.view(&key).is_none() {
             self.documents.insert_view(key.clone(), WriterView::new());
         }
-        let view = self.documents.view(&key).ok_or(Refusal::Internal)?;
+        let view = self
+            .documents
+            .view(&key)
+            .ok_or_else(|| Refusal::bug("a view stays built for the rest of its step"))?;
         let mut poison = Vec::new();
         if heads != view.heads() {
             let builds_from_scratch = view.rebuilds() || view.heads().is_empty();
             if builds_from_scratch || is_long {
                 self.sign_pending(step, space, document)?;
             }
-            let view = self.documents.view(&key).ok_or(Refusal::Internal)?;
+            let view = self
+                .documents
+                .view(&key)
+                .ok_or_else(|| Refusal::bug("a view stays built for the rest of its step"))?;
             let source = Source { store: &step.transaction, space: key.0, name: document };
             // Two cases move the work to a background load: a slow first build without a snapshot, and a long history
             // whose refresh needs more effort than this step has left.

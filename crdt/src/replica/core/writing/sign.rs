@@ -100,7 +100,7 @@ impl Core {
     ) -> Result<VerifiedDelta, Refusal> {
         let (space, document) = document_id;
         VerifiedDelta::sign_parsed(&self.identity, space, document, batch.actor, batch.changes)
-            .map_err(|_| Refusal::Internal)
+            .map_err(|_| Refusal::bug("this node's own changes form a valid delta"))
     }
 
     /// Creates an actor for changes that build on only part of the view. The regular actor's changes must build on all

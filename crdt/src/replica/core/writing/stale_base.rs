@@ -139,7 +139,8 @@ impl Core {
         (spare, changes): (&VerifiedIncarnation, &[LocalChange]),
         merge: Option<Box<LocalChange>>,
     ) -> Result<NextBase, Refusal> {
-        let last = &changes.last().ok_or(Refusal::Internal)?.chunk;
+        let last =
+            &changes.last().ok_or_else(|| Refusal::bug("a concurrent put has at least one change"))?.chunk;
         for change in changes {
             self.write_single_use(step, write.document.clone(), spare, change.bytes.clone())?;
         }
@@ -177,7 +178,13 @@ impl Core {
     }
 
     fn spare_actors(&mut self, write: &Write) -> Result<&mut SpareActors, Refusal> {
-        Ok(&mut self.spaces.require_mut(write.space)?.own.as_mut().ok_or(Refusal::Internal)?.spares)
+        Ok(&mut self
+            .spaces
+            .require_mut(write.space)?
+            .own
+            .as_mut()
+            .ok_or_else(|| Refusal::bug("a write has created its incarnation before it needs a spare actor"))?
+            .spares)
     }
 
     /// Returns a spare actor that can write on `version`, or a new one.
