@@ -19,6 +19,9 @@ pub struct Warning {
     pub why: String,
     /// A command that fixes or diagnoses it.
     pub command: String,
+    /// IDs of the spaces that it is limited to; absent if it may concern any.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub spaces: Vec<String>,
 }
 
 /// Store metrics.

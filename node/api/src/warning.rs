@@ -71,6 +71,7 @@ impl WarningKind {
             message: message.into(),
             why: self.why.to_owned(),
             command: self.command.to_owned(),
+            spaces: Vec::new(),
         }
     }
 

@@ -11,7 +11,7 @@ pub(crate) mod recovery;
 mod releases;
 mod rules;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use starling_api::command::suggest;
@@ -169,8 +169,8 @@ impl NodeSnapshot {
         warnings.extend((self.spaces.is_empty() && self.lost_spaces > 0).then(recovery::store_lost));
         for space in &self.spaces {
             let scope = self.scope(Scope::One(space.report.id));
-            warnings
-                .extend(self.space_warnings(space, scope).into_iter().map(|warning| scope.select(warning)));
+            let own = self.space_warnings(space, scope).into_iter();
+            warnings.extend(own.map(|warning| limited_to(&[space], scope.select(warning))));
         }
         warnings.extend(self.bad_secrets.iter().map(|fault| BAD_BOOTSTRAP.warn(fault.as_str())));
         warnings.extend_from_slice(&self.token_warnings);
@@ -293,8 +293,17 @@ fn folded(warnings: &[Warning]) -> Vec<Warning> {
     if let Some(last) = shown.last_mut().filter(|_| warnings.len() > WARNINGS_OF_KIND_MAX) {
         last.message +=
             &format!("; and {} more warnings of this kind", warnings.len() - WARNINGS_OF_KIND_MAX);
+        let covered = &warnings[WARNINGS_OF_KIND_MAX - 1..];
+        let spaces = BTreeSet::from_iter(covered.iter().flat_map(|warning| &warning.spaces));
+        let is_limited = covered.iter().all(|warning| !warning.spaces.is_empty());
+        last.spaces = if is_limited { spaces.into_iter().cloned().collect() } else { Vec::new() };
     }
     shown
+}
+
+/// Marks a warning as being about these spaces alone.
+fn limited_to(spaces: &[&SpaceSnapshot], warning: Warning) -> Warning {
+    Warning { spaces: spaces.iter().map(|space| space.report.id.to_string()).collect(), ..warning }
 }
 
 /// Limits the sorted warnings to a few of each kind.

@@ -109,7 +109,7 @@ async fn own_causes(client: &Client, status: &Status) -> Result<Vec<Cause>, Clie
 
 /// One cause for each warning that fails the check, except for the codes that are `known` causes already.
 fn warning_causes(status: &Status, known: &[Cause]) -> Vec<Cause> {
-    let selected = Vec::from_iter(status.spaces.iter().map(|space| space.name.as_str()));
+    let selected = Vec::from_iter(status.spaces.iter().map(|space| space.id.as_str()));
     let failing = status.warnings.iter().filter(|warning| fails(warning, &selected));
     let causes = failing.filter_map(|warning| {
         let kind = warning::ALL.get(warning::place(&warning.code))?;
@@ -121,17 +121,10 @@ fn warning_causes(status: &Status, known: &[Cause]) -> Vec<Cause> {
 fn fails(warning: &Warning, selected: &[&str]) -> bool {
     match Severity::of(&warning.code) {
         Severity::SpaceError => {
-            omits_spaces(&warning.message)
-                || selected.iter().any(|name| warning.message.contains(&format!("{name:?}")))
+            warning.spaces.is_empty() || warning.spaces.iter().any(|id| selected.contains(&id.as_str()))
         }
         severity => severity.fails_check(),
     }
-}
-
-/// Returns true if the node shortened a list of warnings, or of spaces. Unlike members, spaces are quoted.
-fn omits_spaces(message: &str) -> bool {
-    message.ends_with(" more warnings of this kind")
-        || (message.ends_with(" more") && message.contains("\" and "))
 }
 
 /// One cause for each absent host, however many spaces it is in, and the advice for them.
@@ -218,17 +211,19 @@ mod tests {
 
     #[test]
     fn a_warning_fails_the_check_if_it_is_repairable_and_may_concern_a_selected_space() {
-        for (kind, message, expected) in [
-            (CERTIFICATE_INVALID, "the TLS certificate expired", true),
-            (STRUCK, r#"struck in "shop": the revocation of a"#, true),
-            (STRUCK, r#"struck in "depot": the revocation of a"#, false),
-            (STRUCK, r#"struck in "depot": the revocation of a; and 2 more warnings of this kind"#, true),
-            (HIDDEN_CHANGES, r#"hidden in "depot": 1 change to "a" by b, c, d and 2 more"#, false),
-            (KEEPER_AWAY, r#"pruning waits for the keeper k in "a", "b", "c" and 2 more"#, true),
-            (FORK, r#"1 fork detected in "shop""#, false),
-            (CONFLICTS, r#"1 document in "shop" has open conflicts"#, false),
+        for (kind, spaces, expected) in [
+            (CERTIFICATE_INVALID, &[][..], true),
+            (STRUCK, &["shop"], true),
+            (STRUCK, &["depot"], false),
+            (STRUCK, &[], true),
+            (HIDDEN_CHANGES, &["depot"], false),
+            (KEEPER_AWAY, &["depot", "shop"], true),
+            (FORK, &["shop"], false),
+            (CONFLICTS, &["shop"], false),
         ] {
-            assert_eq!(fails(&kind.warn(message), &["shop"]), expected, "{message}");
+            let spaces = spaces.iter().map(ToString::to_string).collect();
+            let warning = Warning { spaces, ..kind.warn(r#"hidden in "depot": 1 change to "shop""#) };
+            assert_eq!(fails(&warning, &["shop"]), expected, "{warning:?}");
         }
     }
 }

@@ -85,9 +85,7 @@ async fn read_space(
         false => client.expected_members(&space.id).await?.items,
     };
     let mut conflicts = None;
-    let is_warned = |it: &Warning| {
-        it.code == warning::CONFLICTS.code && it.message.contains(&format!("{:?}", space.name))
-    };
+    let is_warned = |it: &Warning| it.code == warning::CONFLICTS.code && it.spaces.contains(&space.id);
     let is_warned = status.warnings.iter().any(is_warned);
     if is_warned || (space.state == JoinState::Joined && space.documents <= DOCUMENTS_SEARCHED_MAX) {
         let page = or_stale(client, async |client| {

@@ -1,5 +1,4 @@
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
 
 use starling_crdt::base::id::Topic;
 use starling_crdt::base::limits::GOSSIP_BYTES_MAX;

@@ -17,7 +17,7 @@ use starling_crdt::protocol::membership::State;
 use starling_crdt::replica::MemberReport;
 
 use super::command::Scope;
-use super::{SpaceSnapshot, compare_with, is_alive, join_names, name};
+use super::{SpaceSnapshot, compare_with, is_alive, join_names, limited_to, name};
 use starling_api::warning::PARTLY_ROTATED;
 
 /// Maximum tolerated clock offset. A heartbeat delivered by anti-entropy is a few seconds old, and its age appears as
@@ -113,12 +113,11 @@ pub(super) fn partly_revoked<'a>(
 pub(super) fn partly_rotated<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot> + Clone) -> Option<Warning> {
     let replaced =
         spaces.clone().flat_map(|space| space.recovery.report.replaced_keys.iter().copied()).collect();
-    let left = spaces.filter(|space| !space.recovery.report.offline_admins.is_disjoint(&replaced));
-    let names = join_names(left.map(|space| format!("{:?}", space.report.name)))?;
-    Some(
-        PARTLY_ROTATED
-            .warn(format!("an admin key that another space has replaced is still valid in {names}")),
-    )
+    let left =
+        Vec::from_iter(spaces.filter(|space| !space.recovery.report.offline_admins.is_disjoint(&replaced)));
+    let names = join_names(left.iter().map(|space| format!("{:?}", space.report.name)))?;
+    let message = format!("an admin key that another space has replaced is still valid in {names}");
+    Some(limited_to(&left, PARTLY_ROTATED.warn(message)))
 }
 
 fn falling_behind<'a>(spaces: impl Iterator<Item = &'a SpaceSnapshot>) -> Option<Warning> {

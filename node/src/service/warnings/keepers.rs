@@ -11,7 +11,7 @@ use starling_crdt::base::id::AuthorKey;
 use starling_crdt::replica::RetentionStatus;
 
 use super::command::Scope;
-use super::{SpaceSnapshot, join_names};
+use super::{SpaceSnapshot, join_names, limited_to};
 
 /// Time after this node's first sync in which the named keepers should have joined.
 const JOIN_TIME: Duration = Duration::from_secs(30);
@@ -70,12 +70,12 @@ fn not_joined(key: AuthorKey, spaces: &[&SpaceSnapshot]) -> Warning {
             .fold(command, |command, key| command.option("--keeper", key))
             .to_string();
     }
-    warning
+    limited_to(spaces, warning)
 }
 
 fn not_answering(key: AuthorKey, spaces: &[&SpaceSnapshot]) -> Warning {
     let name = spaces[0].recovery.name(key);
     let mut warning = KEEPER_AWAY.warn(format!("pruning waits for the keeper {name} in {}", names(spaces)));
     warning.command = suggest("dismiss members-away").option("--member", key).to_string();
-    warning
+    limited_to(spaces, warning)
 }

@@ -355,7 +355,10 @@ fn a_host_in_many_spaces_raises_each_warning_once() {
         site.lags.insert(AuthorKey([201; 32]), Duration::from_secs(100 + u64::from(number)));
         site
     };
-    let found = messages(&node_snapshot((2..50).map(site).collect()));
+    let node = node_snapshot((2..50).map(site).collect());
+    let conflicts = node.warnings().into_iter().filter(|warning| warning.code == "conflicts");
+    assert_eq!(Vec::from_iter(conflicts.map(|warning| warning.spaces.len())), [1, 1, 1, 1, 44]);
+    let found = messages(&node);
     let of = |code: &str| {
         Vec::from_iter(found.iter().filter(|found| found.0 == code).map(|found| found.1.as_str()))
     };
