@@ -104,13 +104,13 @@ properties! {
     Merges = 21, "merges-keep-intent";
     /// An entry is shown while it lives, and no longer.
     EntriesExpire = 24, "entries-expire";
-    ///
+    /// A confirmed write gives way only to a later one.
     ConfirmedWritesStay = 25, "confirmed-writes-stay";
-    ///
+    /// A node that hides a confirmed write warns of it.
     NothingHiddenSilently = 26, "nothing-hidden-silently";
-    ///
+    /// A node whose copy is stale is not ready, and runs no admin's command.
     NoStaleAction = 27, "no-action-on-stale-view";
-    ///
+    /// A removed key or secret reads nothing new.
     RemovedKeysReadNothing = 28, "removed-keys-read-nothing";
     /// A deleted document returns only through a write.
     NoResurrection = 29, "no-resurrection";
@@ -128,9 +128,9 @@ properties! {
     SpacesSeparate = 35, "spaces-stay-separate";
     /// A keeper deletes no document early, or while a member that it can reach has a newer change.
     OnlyIdleExpire = 36, "only-idle-documents-expire";
-    ///
+    /// A follower never drops a document that still exists.
     FollowersKeepDocuments = 37, "followers-keep-live-documents";
-    ///
+    /// A warning's own command repairs it.
     WarningsRepairable = 38, "warnings-can-be-repaired";
     /// No watcher sees a deletion that nobody made.
     NoFalseDeletion = 39, "no-false-deletion";

@@ -40,7 +40,7 @@ impl Receipts {
             return checked;
         }
         for position in 0..fleet.world.deltas_of(message).count() {
-            self.check_delta(fleet, &mut checked, at, node, from, (message, position), verdict);
+            self.check_delta(fleet, &mut checked, at, (node, from), (message, position), verdict);
         }
         checked
     }
@@ -51,8 +51,7 @@ impl Receipts {
         fleet: &Fleet<'_>,
         checked: &mut Checked,
         at: Time,
-        node: usize,
-        from: usize,
+        (node, from): (usize, usize),
         (message, position): (u32, usize),
         verdict: Verdict,
     ) {

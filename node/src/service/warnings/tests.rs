@@ -352,6 +352,7 @@ fn a_host_in_many_spaces_raises_each_warning_once() {
         };
         let mut site =
             SpaceSnapshot { conflicted: 1, ..space(vec![hub, member(number, "shop"), member(201, "slow")]) };
+        site.report.id.0[0] = number;
         site.lags.insert(AuthorKey([201; 32]), Duration::from_secs(100 + u64::from(number)));
         site
     };

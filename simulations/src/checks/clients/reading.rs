@@ -100,8 +100,6 @@ impl Clients {
         let mut asked = self.asked_values(fleet);
         for (space, plan) in fleet.layout.spaces.iter().enumerate() {
             let nodes = fleet.members_among(space, &sound);
-            let every = nodes.len().div_ceil(JSON_NODES_MAX).max(1);
-            let sample: BTreeSet<usize> = nodes.iter().copied().step_by(every).collect();
             for number in plan.documents() {
                 let name = fleet.layout.name(number).clone();
                 let mut subject = Subject {
@@ -112,7 +110,7 @@ impl Clients {
                     perhaps: perhaps.remove(&number).unwrap_or_default(),
                     asked: asked.remove(&number).unwrap_or_default(),
                 };
-                self.read_one(fleet, winners, &mut checked, &mut subject, &nodes, &sample, occasion);
+                self.read_one(fleet, winners, &mut checked, &mut subject, &nodes, occasion);
             }
         }
         checked
@@ -154,9 +152,10 @@ impl Clients {
         checked: &mut Checked,
         subject: &mut Subject,
         nodes: &[usize],
-        sample: &BTreeSet<usize>,
         occasion: Occasion,
     ) {
+        let every = nodes.len().div_ceil(JSON_NODES_MAX).max(1);
+        let sample: BTreeSet<usize> = nodes.iter().copied().step_by(every).collect();
         let mut shown = Vec::new();
         let mut read: BTreeSet<Vec<Hash>> = BTreeSet::new();
         for node in nodes {
