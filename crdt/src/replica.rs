@@ -7,7 +7,7 @@
 //! A failed commit may or may not be durable. The replica then reloads its state from the store, and the next local
 //! write starts a new incarnation. Until a commit succeeds, requests from peers run in a separate transaction.
 //!
-//! Sockets and threads belong to the *shell*, the program that drives the replica. [`MessageValidator`] *screens* incoming
+//! Sockets and threads belong to the *shell*, the program that drives the replica. [`MessageValidator`] checks incoming
 //! messages before the step, on any thread: it decrypts and decodes them and verifies their signatures.
 //!
 //! # Source layout
@@ -78,7 +78,7 @@ pub struct Replica<S: Store> {
     stale: bool,
     /// Set after a delayed reload. The next step subscribes to all topics again.
     reloaded: bool,
-    /// Earliest time for the next *probe*: an empty commit that tests whether a failed store has recovered.
+    /// Earliest time for the next empty commit that probes whether a failed store has recovered.
     probe_at: Moment,
     /// No timer runs before this, because the last step has failed.
     timers_after: Moment,

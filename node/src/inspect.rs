@@ -3,10 +3,9 @@
 //! Results are paged, with limits on items, bytes and work. Each reported change is checked against its author's
 //! signature by a `Witness`. The caller handles the transport and supplies the members' names.
 //!
-//! To *build* a document is to apply its stored changes in memory. A long history is built from a *snapshot* and lacks
-//! the versions before it. If a read needs one of those, it fails with `UnknownHeads` and `Reader::recent` retries from
-//! an older snapshot. Nothing precedes the start of a pruned or erased history, so that error then names the oldest
-//! available version.
+//! A long history is built from a snapshot and lacks the versions before it. If a read needs one of those, it fails
+//! with `UnknownHeads` and `Reader::recent` retries from an older snapshot. Nothing precedes the start of a pruned or
+//! erased history, so that error then names the oldest available version.
 
 mod blame;
 mod census;

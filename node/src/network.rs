@@ -26,15 +26,6 @@
 //! - `gossip`: broadcast to the members of a space.
 //! - `sync`: anti-entropy requests and responses.
 //! - `stats`: counters, traffic totals and current faults.
-//!
-//! Terms used in this layer:
-//!
-//! - The *swarm* is libp2p's connection manager. A *behaviour* is a protocol or connection gate that plugs into it.
-//! - A *multiaddr* is a libp2p address, such as `/ip4/192.0.2.7/tcp/4710`.
-//! - *Identify* is the libp2p protocol in which peers exchange their version and addresses after connecting.
-//! - A *neighbour* is a connected peer.
-//! - A *hub* is a reachable member through which others, its *leaves*, connect, for example from behind NAT.
-//! - *Exchange* is the protocol that carries anti-entropy requests and responses.
 
 pub mod address;
 mod behaviour;

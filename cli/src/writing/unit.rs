@@ -1,4 +1,4 @@
-//! Tags all writes of one bulk command with a shared ID, the *unit*, so that `starling undo` can reverse them together.
+//! Tags all writes of one bulk command with a shared ID, the unit, so that `starling undo` can reverse them together.
 
 use std::io::{self, IsTerminal as _};
 

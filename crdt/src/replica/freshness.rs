@@ -1,6 +1,6 @@
 //! Decides whether this node's copy of a space is up to date, so that it does not act on stale data.
 //!
-//! A copy is *waiting* for a sync, or *current*. Only a complete sync with a current member *confirms* a copy. If no
+//! A copy is either current or waiting for a sync. Only a complete sync with a current member confirms a copy. If no
 //! member is current, a node becomes so once every seed and every known member has answered. A node that has met nobody
 //! waits, because it cannot tell a new fleet from one that it cannot reach.
 //!
@@ -8,7 +8,7 @@
 //! (`claim`). Readiness and watches read the `report`, which the shell also stores. Destructive commands and expiry ask
 //! the `guard`. See `docs/internals/decisions/0087-freshness.md`.
 //!
-//! A bootstrap secret that was issued without a node lacks the latest revocations. Its host therefore *withholds*: it
+//! A bootstrap secret that was issued without a node lacks the latest revocations. Its host therefore withholds: it
 //! exchanges documents only with its seeds, until its wait ends or its charter shows the old secret withdrawn. A hub,
 //! which is its own seed, does not rely on its other seeds: they may have missed the revocation, and the revoked member
 //! dials it.
@@ -322,8 +322,9 @@ pub(super) fn is_closed(charter: &Charter, own: AuthorKey) -> bool {
 }
 
 impl Space {
-    /// Applies a finished session with a member. Changes that a partial session left unfetched are recorded as *kept
-    /// out*, so that checks know that their documents are stale. Neither that nor one that another baseline blocked confirms the copy.
+    /// Applies a finished session with a member. Changes that a partial session left unfetched are recorded as kept
+    /// out, so that checks know that their documents are stale. Neither that nor one that another baseline blocked
+    /// confirms the copy.
     fn on_answer(&mut self, step: &mut Step<'_>, peer: AuthorKey, answer: &Answer) {
         let wanted = answer.wanted.iter().flatten().copied();
         let unfetched = Vec::from_iter(wanted.filter(|change| kept_out::lacks(&self.items, *change)));

@@ -1,7 +1,6 @@
 //! Schedules pruning, expiry and erasure in one space. `crate::view::retention` has the formats and algorithms.
 //!
-//! A *keeper*, a member with that role, prunes old history and signs the result as a *baseline*, which every node
-//! then installs. An edit that needs the dropped history is *overdue*.
+//! A keeper prunes old history and signs the result as a baseline, which every node then installs.
 //!
 //! - `work` is the state machine that fetches, checks, makes and installs baselines, one page per step.
 //! - `keeper` and `other_keepers` decide when to prune, and `expiry` deletes the documents that have stopped changing.
@@ -15,10 +14,6 @@
 //!
 //! Documents are loaded and written through a [`DocumentWriter`](super::documents::writer::DocumentWriter). Requests
 //! for sync sessions are returned to the caller.
-//!
-//! A baseline's signed header names its *blobs*, the content-addressed pieces of its ledger and bases. Its *height* is
-//! one more than that of the baselines that it supersedes. A *dormant* document is deleted and pruned, but keeps its
-//! rows until every member knows that.
 
 mod admission;
 mod apply;

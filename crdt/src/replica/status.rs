@@ -1,8 +1,6 @@
 //! Builds the status reports for this node and its spaces, members and peers.
 //!
-//! A `Sighting` is the failure detector's record of a member, and a `LastHeartbeat` is the progress that it last reported. A
-//! short-lived member is *gone* after its final leave announcement or a long absence. A member is *written off* if an
-//! admin has declared that it is not expected back. Both are reported as left.
+//! Members that are gone or written off are reported as left.
 
 use std::collections::BTreeSet;
 

@@ -2,8 +2,7 @@
 //!
 //! [`sessions`] sends sync requests, and [`server`] is the serving side.
 //!
-//! An *item* stands for one actor's changes to one document, and holds their last sequence number and hash. A
-//! *fingerprint* is a hash of all of a space's items, or of all its statements. A *neighbour* is a connected member.
+//! Peers compare a space by two fingerprints: a hash of all its items, and one of all its statements.
 
 pub(super) mod compare;
 mod lag;

@@ -1,6 +1,4 @@
 //! Finds and reads bootstrap secrets in the configured files and directories.
-//!
-//! A *bootstrap secret* is a file that lets a host join a space without reaching a member.
 
 use std::{
     fs, io,

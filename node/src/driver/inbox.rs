@@ -5,8 +5,9 @@
 //! is full, local requests fail with "try again" and producers of remote inputs block. The network then drops messages,
 //! which anti-entropy recovers.
 //!
-//! A *flood* is a backlog of inputs in one space. A successful local write outside a flood gives its space *priority*
-//! for a second. Floods in other spaces then get short steps, and those from local clients also pause after each step.
+//! A successful local write outside a flood gives its space priority for a second. Floods in other spaces then get
+//! short steps, and those from local clients also pause after each step.
+//!
 //! A `RequestTicket` pairs a request with its reply, and is unrelated to an invite's ticket.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The fair queue in the replica's inbox: one *lane* per space, served round-robin so that no space starves another.
+//! The fair queue in the replica's inbox: one lane per space, served round-robin so that no space starves another.
 //!
 //! - Each lane is FIFO. It is *flooded* from when it holds more than [`LANE_SHARE`] inputs until it is empty again.
 //! - Inputs without a space (connection events, peers' responses, node-level requests) go first in each step, up to

@@ -1,7 +1,7 @@
 //! Throttles bulk load in one space, to keep write latency low in the others.
 //!
-//! A *flood* is a backlog of inputs in one space (`lanes` has the threshold). An *occasional writer* is a local client
-//! that has written to a space within the last second without flooding it.
+//! An *occasional writer* is a local client that has written to a space within the last second without flooding it (see
+//! `lanes`).
 //!
 //! Round-robin alone does not protect such a client's latency. While a flood keeps the replica, disk and CPUs busy,
 //! each write waits for the current step, and sometimes for background work that the flood caused. So while there is an

@@ -1,9 +1,9 @@
 //! Watches: changes of documents as Server-Sent Events, resumable at a position.
 //!
-//! Changes are unnamed events. Two named events, the *markers*, carry a position: `position` opens the stream, and
-//! `synced` says that the watcher has caught up. A `present` event lists an expiring entry that was live at the start,
-//! and `waiting` says why `synced` is delayed. With `hold`, `state` says that the changes so far form a state of the node, and
-//! `holding` that the next one waits.
+//! Changes are unnamed events. Two named events carry a position: `position` opens the stream, and `synced` says that
+//! the watcher has caught up. A `present` event lists an expiring entry that was live at the start, and `waiting` says
+//! why `synced` is delayed. With `hold`, `state` says that the changes so far form a state of the node, and `holding`
+//! that the next one waits.
 
 use std::{convert::Infallible, task::Poll};
 

@@ -76,7 +76,7 @@ impl Inspector<'_> {
         Ok((document_diff(name.as_str(), before.as_ref(), after.as_ref())?, remaining))
     }
 
-    /// Describes a quarantined (*kept out*) change.
+    /// Describes a quarantined change.
     fn kept_out(&self, document: &DocumentName, kept: &QuarantinedChange) -> QuarantineItem {
         let writer = kept.writer;
         // This value only serves to describe the author, so its depth (`step`) and `deletes` are placeholders.
@@ -163,7 +163,7 @@ const FORK_ADVICE: &str = "stop all but one of the processes that use this autho
  as compromised and have an admin run `starling revoke`";
 
 /// Returns the advice for a quarantine code. A `RejectionReason` says why building the document rejected a change. A
-/// forked change is *reissued* once its edit has been written again.
+/// forked change is reissued once its edit has been written again.
 fn advice(code: &str) -> &'static str {
     if code == RejectionReason::Crash.code() {
         "report this as a bug; other nodes may show the change"

@@ -1,7 +1,6 @@
 //! Lists the change history of one document or of a whole space, filtered and in pages.
 //!
-//! An *annotation* is a change's message, API token name and *unit*, the ID under which several writes can be undone
-//! together. A deletion's annotation is in a *carrier*: an empty change by the same actor directly before it.
+//! A deletion's annotation is read from its carrier, the empty change by the same actor directly before it.
 
 use std::{collections::BTreeSet, time::Instant};
 

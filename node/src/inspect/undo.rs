@@ -1,7 +1,6 @@
 //! Plans the writes that undo changes or revert documents, and compares many documents, one page at a time.
 //!
-//! An *undo* reverses selected changes and keeps later and concurrent ones. A *revert* restores an earlier version. A
-//! *unit* is an ID that several writes share so that they can be undone together.
+//! An undo reverses selected changes and keeps later and concurrent ones, whereas a revert restores an earlier version.
 
 use std::collections::BTreeSet;
 use std::time::Instant;

@@ -2,10 +2,6 @@
 //!
 //! It handles one command or event at a time, and no handler blocks. It has three timers: a retry for the driver's full
 //! inbox, the gossip router's, and a periodic tick for liveness, the directory and relays.
-//!
-//! The *swarm* is libp2p's connection manager, and the *directory* is the DHT in which members find each other. A
-//! *leaf* saves traffic by connecting only to a few members, its *hubs*. A *metered* node is a leaf that also hardly
-//! pings.
 
 mod events;
 mod gossiping;
@@ -83,8 +79,8 @@ pub(crate) struct SwarmTask {
     announced: BTreeSet<String>,
     /// Members that are waiting for a dial by every route, including relays, and their addresses.
     reach_queue: BTreeMap<AuthorKey, Vec<String>>,
-    /// Planned dials of *canaries*: TCP connections beside a lone QUIC one, which are reset at once if the peer
-    /// restarts. `None` on a metered node, or if the connection timeout is short enough without them.
+    /// Planned dials of canaries (see `liveness::restart_detection`). `None` on a metered node, or if the connection
+    /// timeout is short enough without them.
     canaries: Option<Canaries>,
     liveness: Liveness,
     transfers: Transfers,

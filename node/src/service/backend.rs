@@ -3,7 +3,7 @@
 //! Writes and node-wide requests go through the driver. Reads use the store's last commit and never wait for the
 //! replica thread. Nothing here checks access, but everything is charged to the caller's allowances.
 //!
-//! An *allowance* is a caller's share of a limited resource, such as slots (*places*) in the replica's request queue.
+//! An *allowance* is a caller's share of a limited resource, such as places in the replica's request queue.
 
 pub(super) mod allowance;
 mod reads;

@@ -1,6 +1,4 @@
 //! Joins spaces with bootstrap secrets, and exports the membership log from which an admin key issues one.
-//!
-//! A *bootstrap secret* is a file that lets a host join a space without reaching a member.
 
 use std::{path::PathBuf, sync::Arc};
 

@@ -1,15 +1,14 @@
-//! Administration of a space's *charter*, its membership log of signed statements.
+//! Administration of a space's charter.
 //!
-//! This file has grants, and the steps that all changes share. They are planned on a snapshot, off the replica's thread, and then signed by
-//! this node or by an admin key that is kept elsewhere.
+//! This file has grants, and the steps that all changes share. They are planned on a snapshot, off the replica's
+//! thread, and then signed by this node or by an admin key that is kept elsewhere.
 //!
-//! A plan is a list of unsigned statements (*drafts*). A revocation is preceded by *frontier parts*: statements that
-//! list the revoked key's changes that remain accepted.
+//! A plan is a list of drafts. In it, a revocation is preceded by its frontier parts.
 //!
 //! A plan made on a stale copy can do harm, so requests state a `Need`. In rising order: the node awaits no sync
 //! (`Synced`), or a member has confirmed its copy within an hour (`Recent`) or during the request (`New`).
 //!
-//! An admin is *senior* to another if fewer grants separate it from a founder, and a junior admin cannot revoke it.
+//! A junior admin cannot revoke a senior one.
 
 mod dismiss;
 mod erase;

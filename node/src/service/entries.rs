@@ -2,8 +2,7 @@
 //!
 //! They share their names with documents, and a stored document hides an entry.
 //!
-//! Several processes may refresh one entry through this node. Each can identify itself by a *holder* number, its start
-//! time. The highest keeps the entry for as long as it refreshes it.
+//! Several processes may refresh one entry through this node, and `holders` arbitrates between them.
 
 mod allowance;
 mod holders;

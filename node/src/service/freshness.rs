@@ -1,6 +1,6 @@
-//! Stores and reports *freshness*: whether this node's copy of each space is current.
+//! Stores and reports whether this node's copy of each space is current.
 //!
-//! The replica decides that. This module saves its decisions in `sync.json` (the *sync record*), so that they survive a
+//! The replica decides that. This module saves its decisions in the sync record, `sync.json`, so that they survive a
 //! restart, and turns them into API responses.
 
 mod errors;

@@ -130,7 +130,7 @@ fn read_documents(space: &mut SpaceSnapshot, reader: &Reader, now: WallTime) -> 
     Ok(())
 }
 
-/// Collects a space's sync and pruning state and its *incidents*, such as hidden changes or struck statements.
+/// Collects a space's sync and pruning state and its incidents, such as hidden changes or struck statements.
 async fn recovery_snapshot(node: &Backend, space: SpaceId) -> RecoverySnapshot {
     let (report, retention) = tokio::join!(node.recovery(space), node.retention(space));
     let mut names = BTreeMap::new();

@@ -1,10 +1,7 @@
-//! One open instance of the store (a *generation*): a redb handle and its WAL, used until the first disk error.
+//! One open instance of the store: a redb handle and its WAL, used until the first disk error.
 //!
-//! A commit appends to the WAL and then updates the *WAL overlay*, the in-memory copy of its rows that readers see.
-//! After an error, `crate::store` retires the generation and opens a new one, which replays the WAL.
-//!
-//! The *medium* is the file or backend that holds the store. A WAL segment is *frozen* from when it is full until its
-//! checkpoint ends.
+//! A commit appends to the WAL and then updates the WAL overlay, so that readers see its rows. After an error,
+//! `crate::store` retires the generation and opens a new one, which replays the WAL.
 
 mod snapshot;
 

@@ -1,4 +1,4 @@
-//! The file or backend under redb and the WAL (the *medium*), shared by successive openings of redb (*handles*).
+//! The medium under redb and the WAL, shared by successive redb handles.
 //!
 //! A redb handle is permanently unusable after any disk error, so the store opens a new one on the same medium.
 //! [`Handle`] makes that safe. A retired handle can neither write nor read, because its pages may have been

@@ -25,7 +25,7 @@ pub struct StoreOptions {
     pub when_missing: WhenMissing,
     /// Page cache size, in bytes. See [`CACHE_BYTES`] for the trade-off.
     pub cache_bytes: usize,
-    /// WAL size in bytes, used only when the store is created. See [`LOG_BYTES`] for the trade-off. Without a WAL, as
+    /// WAL size in bytes, used only when the store is created. See [`WAL_BYTES`] for the trade-off. Without a WAL, as
     /// in stores from early releases, every commit goes directly to redb.
     pub wal_bytes: usize,
     /// The thread that checkpoints a full WAL segment into redb.

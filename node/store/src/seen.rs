@@ -1,5 +1,4 @@
-//! The merged read view: redb's tables as of its last commit, overlaid with the WAL segment that is being checkpointed
-//! (the *frozen* one) and then the active one.
+//! The merged read view: redb's tables as of its last commit, overlaid with the frozen WAL segment and then the active one.
 //!
 //! The newest layer that has a key wins, and a tombstone hides the layers below it. If redb has `a=1 b=1`, the frozen
 //! segment `b=2 c=2` and the active segment a tombstone for `a`, a scan returns `b=2 c=2`.

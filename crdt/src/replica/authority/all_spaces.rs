@@ -1,7 +1,7 @@
 //! Enforces `revoke --all-spaces` where the statement has not arrived, by refusing to sync with the revoked key.
 //!
 //! With a space for each site, only the hubs hold a site's revocation. A new or restored hub may therefore know only
-//! the one in the shared space, and it then *refuses* the key in that admin's other spaces. The key keeps its rights
+//! the one in the shared space, and it then refuses the key in that admin's other spaces. The key keeps its rights
 //! there, so no change is hidden.
 
 use std::collections::{BTreeMap, BTreeSet};

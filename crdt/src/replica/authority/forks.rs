@@ -1,12 +1,10 @@
-//! Fork handling. A *fork* is two different changes that one actor signed with the same sequence number. This module
-//! stores and spreads the proofs, so that every node hides the same changes (invariant 6).
+//! Fork handling: stores and spreads the proofs of forks, so that every node hides the same changes (invariant 6).
 //!
-//! - An actor's *cut* is the sequence number of its earliest proven fork in a document. Its changes from there on are
-//!   quarantined on both branches, along with their descendants.
-//! - A *pin* is the actor's last change that a revocation accepted, if that is at or after the cut. The branch that
-//!   leads to the pin stays in the view.
-//! - *Recovery* re-issues this node's own edits that depended on a cut change (`reissue`), then drops a local branch
-//!   that lost to a pin (`evict`).
+//! - An actor's earliest proven fork in a document sets its cut. Its changes from there on are quarantined on both
+//!   branches, along with their descendants.
+//! - If a revocation accepted a change at or after the cut, the branch that leads to that pin stays in the view.
+//! - Recovery re-issues this node's own edits that depended on a cut change (`reissue`), then drops a local branch that
+//!   lost to a pin (`evict`).
 //!
 //! For example, an actor signs changes 1, 2, 3a, 4a and also 3b, 4b. The cut is 3, so every node shows only 1 and 2. If
 //! a revocation accepted 4b, that is the pin: 3b and 4b are shown, and a node that has 3a and 4a evicts them.

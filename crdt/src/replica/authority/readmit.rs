@@ -1,8 +1,8 @@
 //! The `readmit` command: restores valid changes that a revocation or a fork hides.
 //!
-//! A change that a revocation did not accept is *late*. It is shown again once a visible change depends on it, so this
-//! node *endorses* it with an empty change that does. A change that a fork *cut* off cannot return, so its edit is
-//! written again as a new change. So is an *overdue* edit, whose history was pruned or erased.
+//! A late change is shown again once a visible change depends on it, so this node *endorses* it with an empty change
+//! that does. A change that a fork cut off cannot return, so its edit is written again as a new change. So is an
+//! overdue edit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;

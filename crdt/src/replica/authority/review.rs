@@ -1,18 +1,14 @@
-//! Document review: quarantines or restores a document's changes according to the proven forks and the charter's
-//! *removals* (revocations, closed invites and key rotations).
+//! Document review: quarantines or restores a document's changes according to the proven forks and the removals.
 //!
-//! A removal accepts the changes that its issuer had seen. An actor's *cutoff* is its last accepted sequence number in
-//! a document, and its changes after that are *late*. A late change stays in history and is replicated like any other,
-//! because a member may turn out to have built on it. A review only adds or removes its quarantine row.
+//! A removal accepts the changes that its issuer had seen, up to each actor's cutoff. A late change stays in history
+//! and is replicated like any other, because a member may turn out to have built on it. A review only adds or removes
+//! its quarantine row.
 //!
 //! For example, with a cutoff of 5, changes 6 and 7 are quarantined. If a member's change that depends on 6 then
 //! arrives, 6 returns to the view and 7 stays in quarantine.
 //!
 //! A document is reviewed before this node writes to it (invariant 15), at the end of a step that admitted a late
-//! change, and by the *sweep*, a background scan of the space after its removals change.
-//!
-//! A fork *cuts* its actor's changes from the point where the branches diverge, except up to a *pin*: a change that a
-//! revocation accepted. Fork recovery then *re-issues* the hidden edits, by writing them again as new changes.
+//! change, and by the `sweep` after the space's removals change.
 
 mod evaluate;
 mod findings;

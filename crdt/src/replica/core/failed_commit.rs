@@ -85,7 +85,7 @@ impl<S: Store> Replica<S> {
     }
 }
 
-/// Returns true if the input is a local write or a gossiped delta that screening did not reject.
+/// Returns true if the input is a local write or a gossiped delta that validation did not reject.
 fn carries_changes(input: &Input) -> bool {
     let is_valid = |delta: &ValidatedDelta| !matches!(delta, ValidatedDelta::Refused(_));
     match input {

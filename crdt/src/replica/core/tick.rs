@@ -2,7 +2,7 @@
 //!
 //! An idle node sleeps: a component requests a wake-up only while it has work pending.
 //!
-//! A tick visits only the spaces that are *awake*: those that were borrowed mutably, have work or have a timer due.
+//! A tick visits only the spaces that are awake (see `state::spaces`).
 
 use super::{Core, SyncParts};
 use crate::base::time::Moment;
@@ -82,7 +82,7 @@ impl Core {
         }
     }
 
-    /// Continues one space's *sweep*, the background scan that applies removals and forks to each document.
+    /// Continues one space's sweep, which applies removals and forks to each document.
     fn sweep_tick(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
         if self.sweep_wakeup().is_none_or(|due| due > now) {

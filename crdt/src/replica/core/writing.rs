@@ -1,7 +1,7 @@
 //! The local write path: turns a request's writes into changes, which are signed at the end of the step.
 //!
-//! A step is one commit and has no rollback, so a request has three phases. It *loads* every document and checks the
-//! conditions, *prepares* each change in its view, and only then *records* the changes in their histories.
+//! A step is one commit and has no rollback, so a request has three phases. It loads every document and checks the
+//! conditions, prepares each change in its view, and only then records the changes in their histories.
 
 mod actor;
 mod checks;

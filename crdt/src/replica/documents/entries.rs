@@ -1,4 +1,4 @@
-//! Handlers for *expiring entries*: signed values that have no history and disappear unless they are refreshed.
+//! Handlers for expiring entries.
 //!
 //! They put local entries, accept those of peers and report changes to the shell. None of this touches the store.
 

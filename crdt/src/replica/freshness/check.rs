@@ -1,10 +1,8 @@
 //! The freshness check, which keeps destructive commands and document expiry from running on a stale copy of a space.
 //!
-//! A *check* passes when the copy meets its [`Need`]. From [`Need::Recent`] on, each member that is connected at any
+//! A check passes when the copy meets its [`Need`]. From [`Need::Recent`] on, each member that is connected at any
 //! time during the check must also answer a sync that began after the request. A timeout or a disconnect only makes it
 //! fail. A request that only names members, of which one must answer, gives the others a short time.
-//!
-//! A complete sync with a member that is up to date *confirms* the copy.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

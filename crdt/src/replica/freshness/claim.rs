@@ -1,7 +1,6 @@
 //! The wire format of a node's *claim*: its own report of whether its copy of a space is up to date. Peers use it to
-//! judge whether a sync with that node makes them current. It travels in each `Hello` as a second greeting (a per-space
-//! entry), under another tag.
-//!
+//! judge whether a sync with that node makes them current. It travels in each `Hello` as a second greeting, under
+//! another tag.
 
 use crate::base::codec::Signable;
 use crate::protocol::sync::Greeting;

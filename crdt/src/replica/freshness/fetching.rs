@@ -1,6 +1,6 @@
 //! Tells leaves that this node has just started, and may still be fetching what it missed from other non-leaves.
 //!
-//! Its *claim* is that of a current node meanwhile, so that restarted nodes do not wait for each other. This is another
+//! Its claim is that of a current node meanwhile, so that restarted nodes do not wait for each other. This is another
 //! extra greeting, which only a leaf's readiness check heeds.
 
 use std::collections::BTreeSet;

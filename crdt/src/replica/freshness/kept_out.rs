@@ -1,4 +1,4 @@
-//! Tracks the documents that are stale here because the quota *kept out* their newer changes.
+//! Tracks the documents that are stale here because the quota kept out their newer changes.
 //!
 //! Expiry skips these documents, and the stricter freshness checks fail while there are any. The list is stored.
 

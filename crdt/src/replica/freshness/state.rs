@@ -1,5 +1,4 @@
-//! The state machine for how far a node can rely on its copy of a space: *waiting* for a sync, or *current*. A member's
-//! *claim* is its report of its own state.
+//! The state machine for how far a node can rely on its copy of a space, which is either current or waiting for a sync.
 
 use super::claim::Claim;
 use crate::base::planted::is_planted;

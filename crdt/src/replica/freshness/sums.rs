@@ -1,7 +1,7 @@
 //! Tracks whether this node holds only a part of another node's transaction, by the XOR of each actor's
 //! [shares](crate::history::chunk::Share).
 //!
-//! A part may never arrive: it was pruned, erased or lost with a disk. The sum that remains is then *accepted*, and counts
+//! A part may never arrive: it was pruned, erased or lost with a disk. The sum that remains is then accepted, and counts
 //! like zero. That happens at once while the node catches up with a prune that has no record of the actor's shares, or if
 //! no other member remains. Otherwise the sum must be the same before and after a complete sync with the writer. If the
 //! writer is no neighbour, it must be the same at two checks, with the writer in reach and a complete sync between them.

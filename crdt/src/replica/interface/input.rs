@@ -163,12 +163,12 @@ impl Input {
         Self::Identified { peer, version: Label::new(version).unwrap_or_else(|_| Label::unknown()) }
     }
 
-    /// Screens a peer's request.
+    /// Validates a peer's request.
     pub fn request(validator: &MessageValidator, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
         Self::Request { peer, id, request: validator.validate_request(body) }
     }
 
-    /// Screens a peer's response.
+    /// Validates a peer's response.
     pub fn response(validator: &MessageValidator, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
         Self::Response { peer, id, answer: Ok(validator.validate_response(body)) }
     }

@@ -1,6 +1,6 @@
 //! Reports on what an operator must know after a revocation, fork, restore or replacement.
 //!
-//! An *incident* is work that is hidden, or a decision that was reversed. It lasts until it is repaired or dismissed.
+//! An incident lasts until it is repaired or dismissed.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
-//! Reduces heartbeat traffic to *leaves*: nodes that connect to hubs only, and do not track which members are up.
+//! Reduces heartbeat traffic to leaves, which do not track which members are up.
 //!
-//! A leaf adds a *mark* to its sync greetings: a digest of its *roster*, the members' names, versions and addresses
-//! (see `presence::roster`). The hub then withholds the heartbeats that would not change the roster, and sends its own
-//! roster if the digests differ. A second digest covers the members that have left the space.
+//! A leaf adds a *mark* to its sync greetings: a digest of its [`Roster`](crate::protocol::membership::Roster). The hub
+//! then withholds the heartbeats that would not change the roster, and sends its own roster if the digests differ. A
+//! second digest covers the members that have left the space.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,9 +2,7 @@
 //!
 //! The sync state of connected peers is in `sync::sessions`, and the liveness of members in each space's `presence`.
 //!
-//! A `Sighting` is a member's liveness record in one space. A *wanted* member is one that the connection policy dials
-//! when it needs more connections. A short-lived member is *gone* after its final leave announcement or a long absence.
-//! It is then not wanted, and `presence.members()` omits it, but it keeps its rights.
+//! The connection policy does not dial a member that is gone, and `presence.members()` omits it, but it keeps its rights.
 
 mod persist;
 pub(crate) mod seeds;

@@ -1,8 +1,7 @@
 //! Exchanges membership views with neighbours and notifies them of fetched changes, so that both spread quickly after a
 //! partition heals or a node restarts.
 //!
-//! A *membership view* is one node's list of member states, unrelated to a document's view. Its receiver merges it, and
-//! replies with the heartbeats that it has newer versions of.
+//! The receiver of a view merges it, and replies with the heartbeats that it has newer versions of.
 
 mod introductions;
 pub(crate) mod schedule;

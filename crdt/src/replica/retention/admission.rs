@@ -1,8 +1,7 @@
 //! Keeps pruned and erased changes out of history when a peer sends them again, so that deleted values never return.
 //!
-//! A delta is checked against the *ledger* (the set of pruned changes) and the charter's erasures. Before a document is
-//! created afresh, this module also drops what remains of its erased history, or of a pruned deletion (a *dormant*
-//! document).
+//! A delta is checked against the ledger and the charter's erasures. Before a document is created afresh, this module
+//! also drops what remains of its erased history, or its rows if it is dormant.
 
 use super::apply::{IfEmpty, install_document};
 use super::rewrites::erase_document;
@@ -26,9 +25,9 @@ use crate::view::ERASED_MESSAGE;
 use crate::view::retention::Deleted;
 
 impl Retention {
-    /// The serial number for this node's next write, if the space has a retention policy or a request for erasure. Each actor numbers its writes
-    /// across documents, so that the ledger can list them as ranges. A document's first change also carries the
-    /// *height* of its author's baseline, which increases with each baseline.
+    /// The serial number for this node's next write, if the space has a retention policy or a request for erasure. Each
+    /// actor numbers its writes across documents, so that the ledger can list them as ranges. A document's first change
+    /// also carries the height of its author's baseline.
     pub(crate) fn next_serial(&self, own: Option<&OwnIncarnation>, is_first_change: bool) -> Option<Serial> {
         let own = own.filter(|_| self.terms.policy.is_some())?;
         let baseline = Some(self.height()).filter(|height| is_first_change && *height > 0);
@@ -82,8 +81,7 @@ impl Retention {
             return false;
         };
         let erasure = self.terms.erasures.last(&delta.delta().document);
-        // The sender's baseline may be a *rival*, one that is concurrent with this node's. That decides whether erasing
-        // this node's base loses an edit.
+        // The sender's baseline may be a rival. That decides whether erasing this node's base loses an edit.
         let is_erasing = erasure.is_some_and(|id| !self.state.applied.contains(&id));
         let may_be_rival = is_erasing && !self.agrees_with(from);
         // This node will not install the sender's baseline, and an erasure's new value must not wait for that.

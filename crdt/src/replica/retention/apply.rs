@@ -1,11 +1,10 @@
 //! Prunes or erases one document in the store, as planned by `crate::view::retention::plan`.
 //!
-//! It deletes the dropped changes, stores the snapshot (*base*) that replaces them, and updates the frontier and the
-//! document's record. Changes that no longer apply are saved as *overdue* edits.
+//! It deletes the dropped changes, stores the base that replaces them, and updates the frontier and the document's
+//! record. Changes that no longer apply are saved as overdue edits.
 //!
-//! A *dormant* document is deleted and pruned, but keeps its rows until every member knows that. A member that does not
-//! know yet may *revive* it by writing on top of the deletion. A keeper then *repairs* the baseline, by signing one
-//! with a base for that document.
+//! A member that does not know yet that a document is dormant may revive it by writing on top of the deletion. A keeper
+//! then repairs the baseline, by signing one with a base for that document.
 
 use std::collections::BTreeSet;
 

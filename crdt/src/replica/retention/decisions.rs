@@ -1,10 +1,10 @@
-//! Replicates the decisions to hold or discard *overdue* edits (those whose history was pruned or erased), so that a
-//! host restored from a backup does not write them again.
+//! Replicates the decisions to hold or discard overdue edits, so that a host restored from a backup does not write them
+//! again.
 //!
-//! A decision is a hash of its kind, the document's name and the change. It is recorded as a *re-issue*, a change that
-//! names the originals it repeats, with no operations and that hash as an original. The ledger of pruned changes and
-//! erasures therefore remember it. These re-issues are in a document of their own, which is always deleted. In the
-//! edit's document, one would change the ETag and undo a concurrent deletion.
+//! A decision is a hash of its kind, the document's name and the change. It is recorded as a re-issue with no
+//! operations and that hash as an original. The ledger and erasures therefore remember it. These re-issues are in a
+//! document of their own, which is always deleted. In the edit's document, one would change the ETag and undo a
+//! concurrent deletion.
 //!
 //! A member that may write only a prefix has that document under the prefix. One that may not write records nothing.
 

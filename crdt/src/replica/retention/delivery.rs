@@ -1,8 +1,7 @@
-//! Keeps write confirmation from reporting an *overdue* edit as delivered. Such an edit left the document when the
-//! history that it needs was pruned or erased.
+//! Keeps write confirmation from reporting an overdue edit as delivered.
 //!
-//! It is in neither the heads nor the fingerprint, so no peer can tell that it lacks one. A peer's confirmation
-//! therefore counts only while this node has no overdue edit in the wait's scope.
+//! Such an edit is in neither the heads nor the fingerprint, so no peer can tell that it lacks one. A peer's
+//! confirmation therefore counts only while this node has no overdue edit in the wait's scope.
 
 use super::Retention;
 use super::decisions::{Decision, Decisions};

@@ -1,7 +1,7 @@
 //! Document expiry: a keeper deletes the documents that have not changed for the age that the retention policy sets for
 //! their name prefix.
 //!
-//! A *pass* reads the change feed up to the commits that were old when it began. At the first expired document it waits
+//! A pass reads the change feed up to the commits that were old when it began. At the first expired document it waits
 //! for a freshness check. A change that the check fetches moves its document to the end of the feed, out of the pass.
 
 pub(super) mod ages;

@@ -1,6 +1,6 @@
-//! Decides when a *keeper*, a member that may prune history, does so.
+//! Decides when a keeper prunes history.
 //!
-//! The keeper sets a *mark* on the changes that it holds. It prunes there one retention period later, once
+//! The keeper sets a mark on the changes that it holds. It prunes there one retention period later, once
 //! every member has confirmed the mark or used up its grace period. Its clock also dates documents for expiry.
 //!
 //! A keeper measures every period in its own running time, never by a wall clock. A wrong clock therefore prunes and

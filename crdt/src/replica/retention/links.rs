@@ -1,11 +1,10 @@
-//! Exchanges pruning state with one peer, before reconciliation in a sync session: *baselines* (keepers' signed records
-//! of what is pruned) and *receipts* (members' signed progress reports).
+//! Exchanges baselines and receipts with one peer, before reconciliation in a sync session.
 //!
 //! Two nodes reconcile only when each has processed the other's baselines. Otherwise one would fetch what it has just
 //! pruned, or changes that build on a snapshot that it lacks.
 //!
-//! A node *offers* the baselines whose *blobs*, the pieces of the ledger and the bases, it can serve: the installed one
-//! and its concurrent *rivals*. It has *processed* one that it has installed completely, keeps as a rival or ignores.
+//! A node offers the baselines whose blobs it can serve: the installed one and its rivals. It has *processed* one that
+//! it has installed completely, keeps as a rival or ignores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,8 +1,7 @@
-//! The index of a space's *overdue* edits: writes that were set aside because the history they need was pruned or
-//! erased. Every change to their records goes through it.
+//! The index of a space's overdue edits. Every change to their records goes through it.
 //!
-//! An edit is *automatic*, so that its author's node writes it again, until it first clashes with the document's
-//! current value. From then on it is *held* for an operator. It ends written or given up.
+//! An edit is automatic, so that its author's node writes it again, until it first clashes with the document's current
+//! value. From then on it is held for an operator. It ends written or given up.
 
 use std::collections::{BTreeMap, BTreeSet};
 

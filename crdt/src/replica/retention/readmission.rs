@@ -1,11 +1,10 @@
-//! Reapplies *overdue* edits, which were set aside because the history they need was pruned or erased. This node's own
-//! are written in the step that saves them, and others when an operator selects them.
+//! Reapplies overdue edits. This node's own are written in the step that saves them, and others when an operator
+//! selects them.
 //!
 //! Where this node cannot write its edits yet, its clients go on without them. Those that a newer write supersedes are
-//! then *held* for an operator's decision.
+//! then held for an operator's decision.
 //!
-//! An edit that is not held is *automatic*: its author's node writes it again unasked. The new change is a *repeat*, or
-//! *re-issue*, of the original. Several nodes may repeat one edit, and it still counts once.
+//! Several nodes may re-issue one edit, and it still counts once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Stores each member's latest *receipt*, a signed report of its pruning and erasure, and serves them to peers.
+//! Stores each member's latest receipt, and serves the receipts to peers.
 //!
 //! A keeper waits for receipts before it prunes. They also show which members have applied an erasure.
 

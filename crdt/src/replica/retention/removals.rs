@@ -1,9 +1,8 @@
-//! Delays part of a *removal* (a revocation or key rotation) on a node that lacks its issuer's baseline.
+//! Delays part of a removal on a node that lacks its issuer's baseline.
 //!
 //! A removal lists the changes that stay valid, but cannot list those that its issuer had pruned and forgotten. A node
 //! that still stores them would hide confirmed writes and undo deletions. So until it has installed that baseline, it
-//! keeps what it already shows of each unlisted *item*, one actor's changes to one document. Listed items and newly
-//! arriving changes are limited at once.
+//! keeps what it already shows of each unlisted item. Listed items and newly arriving changes are limited at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,7 @@
 //! Status reports on a space's pruning and erasure: the last and next prune, the members that delay it, erasure
 //! progress, storage use, and the incidents that need an operator.
 //!
-//! Before a prune, the keeper waits for each member's *receipt*, a signed
-//! progress report, to confirm its mark, for at most the policy's *grace period*.
+//! Before a prune, the keeper waits for each member's receipt to confirm its mark, for at most the policy's grace period.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

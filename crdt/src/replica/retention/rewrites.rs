@@ -2,8 +2,7 @@
 //!
 //! The node on which an erasure is submitted drops each document's history and writes its value again, in one commit.
 //! Another node drops the history in the commit that admits that value, so that the document never seems absent. It
-//! drops the remaining documents once a *receipt*, a member's signed progress report, shows that it has all the new
-//! values.
+//! drops the remaining documents once a receipt shows that it has all the new values.
 //!
 //! An erasure's *writer* is the node that writes the new values. The erasure is *pending* on a node until it is applied
 //! to every document there.
@@ -435,7 +434,7 @@ pub(super) fn erase_page(
         space.retention.overdue.erase(step, space.index, &erasures, released, (&space.charter, own))?;
     }
     next.has_skipped |= run_page(step, "erase", names, |step, name| {
-        // The new value may be a base of a concurrent (*rival*) baseline, which can be merged only after the erasure.
+        // The new value may be a base of a rival baseline, which can be merged only after the erasure.
         let is_in_rival =
             writer.space().retention.rivals.iter().any(|rival| rival.baseline.manifest.contains_key(name));
         let if_empty = if is_in_rival { IfEmpty::Replace } else { IfEmpty::Report };

@@ -1,11 +1,8 @@
 //! The retention scheduler: each step starts the pruning, expiry or erasure that is due, or continues it.
 //!
-//! It also signs this node's *receipt*, the progress report that keepers wait for before they prune, and
-//! selects the peers to tell of it.
+//! It also signs this node's receipt, and selects the peers to tell of it.
 //!
-//! A *rival* is a baseline that is concurrent with the installed one, and that a keeper must merge. A *dormant*
-//! document is deleted and pruned, but keeps its rows until every member has installed the baseline. A keeper's *rank*
-//! is its position among the keepers, and `links` holds the pruning state of each connected peer.
+//! A keeper's *rank* is its position among the keepers.
 
 mod advance;
 

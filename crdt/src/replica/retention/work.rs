@@ -1,8 +1,7 @@
 //! The state machine for pruning: it fetches or makes a baseline, checks it, installs it and collects the
 //! garbage. A space does one kind of work at a time, and one page of it per step.
 //!
-//! A *baseline* is a keeper's signed header, a *ledger* of the pruned changes, and the snapshots that replace them. A
-//! *rival* is a concurrent baseline, which a keeper must merge with the installed one.
+//! A keeper must merge a rival with the installed baseline.
 //!
 //! ```text
 //! a peer's header ──► Open ◄──► Fetch
@@ -15,10 +14,6 @@
 //!
 //! The commit that starts an installation stores the header, so the new ledger applies from then on. After a kill the
 //! installation starts over, and skips the documents that are done. All other work is repeated.
-//!
-//! The ledger and the snapshots are stored as content-addressed *blobs*, and the *manifest* lists each document's. A
-//! baseline's *height* is one more than that of the baselines that it supersedes. A *dormant* document is deleted and
-//! pruned, but keeps its rows until every member knows that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,13 +1,9 @@
 //! The in-memory state of one space: its charter, sync items, counters and per-space components, and how they are
 //! loaded from the store. It also answers the queries that several components share, such as the state of the quota.
 //!
-//! A *marker* is an extra record in the charter that changes no right (`charter/markers.rs`). Three kinds matter here:
-//!
-//! - A *write-off* is an admin's declaration that an absent member is gone. It lapses if the member is heard again.
-//! - An *ephemeral secret* is a bootstrap secret (a ticket whose holder approves its own join) that is marked as being
-//!   for short-lived hosts. Such a host's *terms* are its join time and the absence after which nodes stop waiting for
-//!   it.
-//! - A revocation *from all spaces* has a marker that extends it to its issuer's other spaces.
+//! Three kinds of the charter's markers matter here: write-offs, ephemeral secrets and revocations from all spaces. A
+//! write-off lapses if the member is heard again. An ephemeral host's *terms* are its join time and the absence after
+//! which nodes stop waiting for it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -291,8 +287,7 @@ impl Space {
         space.retention =
             Retention::load(store, space.index, &space.charter, own, now.monotonic, &mut space.faults)?;
         if space.retention.is_enabled() {
-            // A *dormant* document is deleted and pruned, but keeps its rows until every member knows that.
-            // `load_items` has read those rows too, and their pruned changes must stay out of anti-entropy.
+            // `load_items` has also read the rows of dormant documents, whose pruned changes must stay out of anti-entropy.
             withdraw_dormant(&mut space, store)?;
         }
         if space.charter.revision() > 0 || !space.forks.is_empty() {
@@ -326,7 +321,7 @@ impl Space {
             Some(new) => step.transaction.put(Table::Documents, key, new),
             None => step.transaction.remove(Table::Documents, key),
         }
-        // The catalog lists *runs* of consecutive deleted documents. Writing a live document changes none of them if it
+        // The catalog lists runs of consecutive deleted documents. Writing a live document changes none of them if it
         // already existed, or if the space has no deleted documents.
         let exists = |record: Option<&DocumentRecord>| record.is_some_and(|record| !record.deleted);
         let updated = match new {
@@ -352,8 +347,7 @@ impl Space {
         }
     }
 
-    /// Returns the bytes that count against the quota. *Late* changes, which are in quarantine because a removal did
-    /// not accept them, have a budget of their own.
+    /// Returns the bytes that count against the quota. Late changes in quarantine have a budget of their own.
     pub(crate) fn quota_bytes(&self) -> u64 {
         self.totals.bytes.saturating_sub(self.review.findings.late_bytes()).max(self.retention.quota_bytes())
     }
@@ -435,8 +429,8 @@ impl Space {
         }
     }
 
-    /// Passes the charter's members to the failure detector, with their write-offs and terms. It omits *offline keys*,
-    /// which have rights but run no node: an admin key that is kept offline, or the key in a bootstrap secret.
+    /// Passes the charter's members to the failure detector, with their write-offs and terms. It omits offline keys,
+    /// because they run no node.
     pub(crate) fn members_changed(&mut self, now: Now) {
         let members: Vec<AuthorKey> = self.charter.nodes().map(|member| member.key).collect();
         self.presence.set_members(now.monotonic, members);

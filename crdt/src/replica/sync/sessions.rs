@@ -7,7 +7,7 @@
 //! can be interrupted at any point: fetched changes are kept, and the next session requests only the rest.
 //!
 //! A *greeting* is the part of a `Hello` for one space: its statement and item fingerprints. A *stranger* is a peer
-//! that is not a member of any space on this node. The parent module defines *item*.
+//! that is not a member of any space on this node.
 
 mod backoff;
 pub(crate) mod discovery;

@@ -8,11 +8,11 @@
 //! | The whole space | [`inclusion`] | [`polls`], which they answer in [`questions`] |
 //! | The reverse: this node has what they had | [`carriers`] | [`carriers`], which they answer in [`handovers`] |
 //!
-//! The same wait precedes leaving a space, and a stop, where it is called a *drain*. Such a node confirms nothing, so
-//! nodes that go at the same time cannot rely on each other's copies. Before a prune, a keeper uses it to compare
-//! statements with the other keepers.
+//! The same wait precedes leaving a space, and is the drain before a stop. Such a node confirms nothing, so nodes that
+//! go at the same time cannot rely on each other's copies. Before a prune, a keeper uses it to compare statements with
+//! the other keepers.
 //!
-//! No wait succeeds while its [`scope`] has an *overdue* edit, one that pruning or erasure took out of its document.
+//! No wait succeeds while its [`scope`] has an overdue edit.
 
 mod batches;
 mod carriers;

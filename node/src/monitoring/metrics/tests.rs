@@ -102,7 +102,7 @@ fn the_table_lists_exactly_the_registered_metrics() {
     metrics.hosts([].into_iter());
     metrics.silent_hosts(&[host("shop", 0)], true);
     metrics.retention(&[]);
-    // The network (`network/counters.rs`) and libp2p register their own metrics.
+    // The network (`network/stats/counters.rs`) and libp2p register their own metrics.
     let own = table::METRICS.iter().filter(|metric| metric.name.starts_with("starling_"));
     let own = own.filter(|metric| metric.name != "starling_network_events");
     let listed = own.map(|metric| (metric.name.to_owned(), metric.kind.name().to_owned()));

@@ -2,7 +2,7 @@
 //!
 //! A dial to a known peer tries all addresses at once. A dial to an unknown peer tries them in sequence, so that a node
 //! reachable by both TCP and QUIC is not connected twice. After a stalled connection, the addresses of the peer's other
-//! transports (a *fallback*) go before all others.
+//! transports go before all others (see `transport_fallback`).
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Dials every host behind a seed's DNS name that has several addresses. A *seed* is an address dialled to find peers.
+//! Dials every host behind a seed's DNS name that has several addresses.
 //!
 //! Dialling a name reaches only one host. Bootstrapped hosts join without contacting a member, so they can form
 //! separate groups that each reach the name and never discover each other. One connection between two groups merges

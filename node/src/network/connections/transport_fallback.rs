@@ -1,6 +1,6 @@
 //! Transport fallback: after a connection to a member opened but could not carry a sync, prefers its other transports.
 //!
-//! That preference is a *fallback*, and lasts an hour. The transport that stalled is still dialled if the others fail.
+//! That preference lasts an hour. The transport that stalled is still dialled if the others fail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

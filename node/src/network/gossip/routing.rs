@@ -5,8 +5,7 @@
 //! Any neighbour can see a listing. A node with several spaces therefore lists only a large space that all members of
 //! its other spaces share, and those in which it reaches no member. A leaf lists nothing.
 //!
-//! Each space has one *topic*, which this node *holds* while it has the space. The *directory* is the DHT in which
-//! members find each other by topic. A *leaf* is a node that saves traffic by connecting only to a few members.
+//! Each space has one topic, which this node holds while it has the space.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! Relay reservations, and detection of whether this node needs them.
 //!
-//! A *relay* is a member that forwards connections to this node. A *reservation* (a `Slot`) is its agreement to do so,
-//! and a *circuit* is a connection through it. In a *probe*, AutoNAT asks a relay to *dial back* to this node.
+//! Members serve as relays, and a `Slot` is a reservation at one. To probe its reachability, this node asks a relay for
+//! an AutoNAT dial-back.
 //!
 //! 1. This node dials a member directly. That member is evidently reachable, so this node reserves a slot there. It
 //!    lasts as long as the connection.

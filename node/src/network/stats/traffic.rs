@@ -6,7 +6,7 @@
 //!
 //! Closing a connection takes at most [`CLOSE_TIMEOUT`], whatever the peer does.
 //!
-//! An outbound stream that is dropped before its first read *lingers*: it is closed in the background. libp2p drops a
+//! An outbound stream that is dropped before its first read lingers: it is closed in the background. libp2p drops a
 //! one-way stream right after writing, and the peer would otherwise fail to confirm the protocol and discard the
 //! message.
 

@@ -1,7 +1,7 @@
 //! Deduplicates uploads, so that a leaf does not send the same large sync response to two hubs at once.
 //!
-//! A *leaf* connects only to its *hubs*. Both hubs ask for a new change at the same moment, and share the leaf's
-//! uplink. The second is told to retry, and by then has the change from the first.
+//! Both hubs ask for a new change at the same moment, and share the leaf's uplink. The second is told to retry, and by
+//! then has the change from the first.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,7 @@
 //! Translates swarm events into events for the driver.
 //!
-//! The *swarm* is libp2p's connection manager. *Identify* is the protocol in which peers exchange their versions,
-//! protocols and addresses, and `introductions` limits its rate. A *canary* is a TCP connection beside a lone QUIC one,
-//! which is reset at once if the peer restarts. A *suspect* connection must answer its next ping promptly.
+//! Identify messages are rate-limited (see `connections::identify_limit`). A suspect connection must answer its next
+//! ping promptly.
 
 use std::collections::BTreeMap;
 

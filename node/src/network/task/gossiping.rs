@@ -1,9 +1,9 @@
 //! Publishes, receives and forwards gossip.
 //!
-//! *Push* is Starling's gossip protocol, which sends to one neighbour at a time. `topics` chooses the recipients, and
-//! `router` drops duplicates and decides which recipients get only the message's ID.
+//! `Topics` chooses the recipients, and the core's `Router` drops duplicates and decides which recipients get only the
+//! message's ID.
 //!
-//! A received message is forwarded only after the driver has validated it and returned a *verdict*.
+//! A received message is forwarded only after the driver has validated it and returned a verdict.
 
 use std::time::Duration;
 

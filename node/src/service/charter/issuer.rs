@@ -1,9 +1,6 @@
 //! Issues tickets and bootstrap secrets with an admin key, outside any node, so that the key can stay offline.
 //!
-//! A *ticket* is an invitation to join a space. A *bootstrap secret* lets a host join without reaching a member.
-//!
-//! A *draft* is an unsigned statement. An *offline key* is a member that runs no node, marked by a grant with a
-//! reserved name. It is either an admin key or the invite key of a bootstrap secret.
+//! A grant with a reserved name marks an offline key, which is either an admin key or the invite key of a bootstrap secret.
 
 use std::{path::Path, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Reports *late changes*: changes by a removed key that the removal did not accept.
+//! Reports the late changes of removed keys.
 //!
 //! They are quarantined, unless a member has built on them.
 

@@ -1,6 +1,6 @@
 //! Lists a space's membership log and its invites, in a form that people can read.
 //!
-//! The log omits *frontier parts*, the statements that only list the changes which a removal accepts.
+//! The log omits frontier parts, because they only list the changes that a removal accepts.
 
 use std::sync::Arc;
 

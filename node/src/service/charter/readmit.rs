@@ -1,6 +1,6 @@
 //! Readmission: restores, on request, the valid changes that a removal, a fork, a prune or an erasure hides.
 //!
-//! A change is *cut* if a fork hides it. Several members (*holders*) can have the same overdue edit.
+//! Several members can hold the same overdue edit.
 
 mod holders;
 

@@ -1,6 +1,6 @@
 //! Sets retention policies, and reports the progress of pruning and erasure.
 //!
-//! A space *opts in* with its first policy or erasure, and uses the storage formats of retention from then on.
+//! A space opts in with its first policy or erasure, and uses the storage formats of retention from then on.
 
 mod former_keepers;
 

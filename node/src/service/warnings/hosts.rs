@@ -1,7 +1,7 @@
 //! Warnings about other hosts. Each is raised once, however many spaces the host is in.
 //!
-//! A *hub* is a host that is in most spaces of a fleet, and a *site* is one of those spaces. In a member's report,
-//! `last_word` is its last heartbeat or confirmation.
+//! A host counts as a hub if it is in most spaces of a fleet. In a member's report, `last_word` is its last heartbeat
+//! or confirmation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,11 +1,6 @@
 //! Warnings about hidden changes, struck statements, pruning and a missing first sync.
 //!
-//! A *hidden* change is stored but not applied. A *struck* statement is a membership record that a removal made void.
-//! Each warning names its cause and the command that repairs it.
-//!
-//! An *incident* is one such event, reported until it is repaired or dismissed. A *late* change is one that a removal
-//! did not accept, but that is shown because a member built on it. A member is *written off* when an operator declares
-//! it lost without revoking it.
+//! Each warning names its cause and the command that repairs it. An incident is reported until it is repaired or dismissed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

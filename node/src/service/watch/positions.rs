@@ -1,4 +1,4 @@
-//! Formats and parses a watch's resume cursors, its *positions*.
+//! Formats and parses the positions from which a watch resumes.
 //!
 //! A watch may start by sending the current state. Inside that state, a position also names the commit at which it was
 //! taken: `STORE.STATE-COMMIT`. A watch that resumes there continues the state, and skips the documents that were

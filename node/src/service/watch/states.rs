@@ -1,6 +1,6 @@
 //! Decides when the events that a feed has sent form a *state*: the documents as of one commit of the node.
 //!
-//! While the node lacks a part of another node's transaction, no state is announced, for up to the *hold* time. The
+//! While the node lacks a part of another node's transaction, no state is announced, for up to the hold time. The
 //! states after that are *partial*, until the rest arrives.
 
 use std::collections::BTreeSet;

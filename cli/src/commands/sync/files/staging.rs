@@ -1,4 +1,4 @@
-//! Writes a file in two steps: it is *staged* under a temporary name, and then renamed.
+//! Writes a file in two steps: it is staged under a temporary name, and then renamed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,7 +1,7 @@
 //! Decides whose changes to trust when recovering from a fork, so that a faulty member cannot block the recovery.
 //!
 //! A change is *suspect* if its author has forked the document, or if a revocation did not accept it. A suspect
-//! *re-issue*, a change that repeats a hidden edit, counts only for its own author's edits.
+//! re-issue counts only for its own author's edits.
 
 use std::collections::{BTreeMap, BTreeSet};
 

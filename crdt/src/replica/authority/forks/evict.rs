@@ -1,7 +1,7 @@
 //! Deletes the losing branch of a fork from the store, so that the winning branch can be fetched.
 //!
-//! A history holds only one branch per actor. Both are normally hidden from the point of the fork (the *cut*), but a
-//! revocation can accept (*pin*) one of them. A node that holds the other must drop it first.
+//! A history holds only one branch per actor. Both are normally hidden from the cut on, but a revocation can pin one of
+//! them. A node that holds the other must drop it first.
 
 use std::collections::{BTreeMap, BTreeSet};
 

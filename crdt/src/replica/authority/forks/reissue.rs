@@ -1,10 +1,8 @@
-//! Recovers the edits that a fork hid, by writing them again (rule 13 of `docs/internals/charter-rules.md`). A forked
-//! actor's changes are *cut*, or quarantined, from the point of the fork on.
+//! Recovers the edits that a fork hid, by writing them again (rule 13 of `docs/internals/charter-rules.md`).
 //!
-//! A change is *lost* if a fork put it in quarantine, usually because it depends on a cut change. A *re-issue* is a new
-//! change that repeats the edit without that dependency, and names the original in its commit message. For example,
-//! this node sets `/a` on top of change X, and X is then cut. The node sets `/a` again on top of X's surviving
-//! ancestors.
+//! A change is *lost* if a fork put it in quarantine, usually because it depends on a cut change. Its re-issue repeats
+//! the edit without that dependency, and names the original in its commit message. For example, this node sets `/a` on
+//! top of change X, and X is then cut. The node sets `/a` again on top of X's surviving ancestors.
 //!
 //! A node re-issues its own edits by itself, unless the fork is its own. `readmit` re-issues anybody's.
 //!
@@ -12,9 +10,7 @@
 //! re-issue: briefly if only the order of elements depends on it, and indefinitely if it removes or alters them.
 //!
 //! A `Fit` grades how well the lists and texts match those that the edit's author saw: they are the `Same`, lack a
-//! neighbour of an insertion (`Shifted`), or lack elements that the edit removes (`Partial`). A change is *late* if a
-//! removal did not accept it, and *suspect* if it is late or its author is an *equivocator*, one with a proven fork in
-//! the document.
+//! neighbour of an insertion (`Shifted`), or lack elements that the edit removes (`Partial`).
 
 use std::collections::BTreeSet;
 

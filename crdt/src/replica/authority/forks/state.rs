@@ -1,6 +1,4 @@
 //! The fork state of one space: known forks, proofs yet to be sent, and documents whose hidden edits await recovery.
-//!
-//! A *cut* is the sequence number of an actor's earliest proven fork in a document, from which its changes are hidden.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

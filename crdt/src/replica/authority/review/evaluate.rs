@@ -1,9 +1,8 @@
 //! Computes which of a document's changes revocations and forks hide (rules 7 to 11 of
 //! `docs/internals/charter-rules.md`).
 //!
-//! A revocation accepts an actor's changes up to a *cutoff*. Those after it are *late*, and hidden unless a visible
-//! change depends on them. A fork hides the actor's changes from the *cut*, where the branches diverge, except up to a
-//! *pin*: a change that a revocation accepted.
+//! Changes after an actor's cutoff are hidden unless a visible change depends on them. A fork hides the actor's changes
+//! from the cut on, except up to a pin.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,7 +116,7 @@ impl Space {
         Ok(superseded)
     }
 
-    /// Returns the *pin* of a forked actor: its last change that a revocation accepted, if that is at or after the cut.
+    /// Returns the pin of a forked actor: its last change that a revocation accepted, if that is at or after the cut.
     pub(crate) fn pin(&self, document: &DocumentName, actor: Actor) -> Option<Accepted> {
         let cut = self.forks.cut(document, actor)?;
         self.charter.pin(document, ItemKey::of(document, actor)).filter(|pin| cut <= pin.seq)

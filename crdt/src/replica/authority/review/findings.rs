@@ -2,9 +2,6 @@
 //!
 //! A change is either hidden, or *kept*: a revocation did not accept it, but a member built on it. Findings are not
 //! stored, because the background review after a start finds them again.
-//!
-//! An actor's *cutoff* is its last sequence number that a removal accepted, and its changes after that are *late*. A
-//! change is *cut* if a fork hides it, and *evicted* if it was also dropped from history with its branch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -177,15 +174,14 @@ impl Space {
         if late.is_empty() {
             return Ok(());
         }
-        // `readmit` restores a late change with an *endorsement*: an empty change that depends on it, and that is the
-        // only change of its actor.
+        // `readmit` restores a late change with an empty change that depends on it, and that is the only change of its
+        // actor.
         let endorsers = history.actors().filter(|(actor, last)| *last == 1 && !late.contains_key(actor));
         let endorsements = endorsers.filter_map(|(actor, _)| history.tip(actor)).map(|(_, hash)| hash);
         let readmitted = history.ancestors(endorsements.filter(|hash| history.is_endorsement(hash)));
         for (actor, cutoff) in late {
             let shown = history.chain_after(actor, cutoff.seq).filter(|hash| history.shows(hash)).last();
-            // A partly loaded history may have the actor's last shown change in its *floor*, a prefix of shown changes
-            // that is described by its tips.
+            // A partly loaded history may have the actor's last shown change in its floor, which is described by its tips.
             let below =
                 history.floor().and_then(|floor| floor.tips.get(&actor)).map(|tip| (tip.seq, tip.hash));
             let last = shown.and_then(|hash| Some((history.seq_of(&hash)?, hash))).max(below);

@@ -1,8 +1,6 @@
-//! The state of one space's *sweep*, the background scan for changes that revocations or forks hide: its position, its
-//! queue of documents to review, and cached warrants.
+//! The state of one space's sweep: its position, its queue of documents to review, and cached warrants.
 //!
-//! An actor's *warrant* lists the grants in the charter that authorise its writes. It determines which removals apply
-//! to the actor.
+//! An actor's warrant determines which removals apply to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The *sweep*: a background scan for the documents in which a revocation or a fork may hide or restore changes. It
 //! scans one page per step, so as not to delay writes.
 //!
-//! This file also looks up an actor's *cutoff*, the last of its changes to a document that a revocation accepts.
+//! This file also looks up an actor's cutoff in a document.
 
 use std::ops::Bound;
 use std::sync::Arc;

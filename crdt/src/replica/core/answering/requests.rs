@@ -206,7 +206,7 @@ impl Core {
                 self.receive_gossip_key(space, peer, covers, key);
                 Response::Done
             }
-            // Unreachable: a member's fetch was queued, and screening gives signed content variants of its own.
+            // Unreachable: a member's fetch was queued, and validation gives signed content variants of its own.
             Request::Fetch { .. }
             | Request::TakeStatements { .. }
             | Request::Acks { .. }
@@ -223,8 +223,8 @@ impl Core {
         }
     }
 
-    /// Answers a `Hello`, which has one *greeting* with fingerprints for each space. Extra greetings carry the sender's
-    /// *claim* of how current its copy is, the *mark* that identifies a leaf, and a space's number of items.
+    /// Answers a `Hello`, which has one greeting for each space. Extra greetings carry the sender's freshness claim, a
+    /// leaf's mark, and a space's number of items.
     fn greet(&mut self, step: &mut Step<'_>, peer: AuthorKey, greetings: &[Greeting]) -> Response {
         let tagged = tagged(greetings);
         let mut sessions = self.sessions();

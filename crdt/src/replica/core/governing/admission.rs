@@ -1,6 +1,6 @@
 //! Creates, joins and leaves spaces, and admits other nodes through invites.
 //!
-//! A member *witnesses* a join: it checks the new node's ticket and signs the statement that makes the node a member.
+//! As the witness of a join, this node checks the new node's ticket and signs the statement that makes it a member.
 
 use crate::base::address::Address;
 use crate::base::id::{AuthorKey, SpaceId, StatementId};

@@ -1,7 +1,5 @@
-//! Adds local and received statements to a space's *charter*, its signed membership log, and applies their effects on
-//! the member list, the quarantine and the gossip key.
-//!
-//! A correctly signed statement is *void* if the charter's rules give it no effect.
+//! Adds local and received statements to a space's charter, and applies their effects on the member list, the
+//! quarantine and the gossip key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,8 +43,7 @@ impl Core {
             if !charter.may_issue(&statement) {
                 return Err(Refusal::CharterFull);
             }
-            // An *offline key* has rights but runs no node. Once replaced, it may have leaked, and one backdated
-            // removal by it would void its replacement.
+            // Once replaced, an offline key may have leaked, and one backdated removal by it would void its replacement.
             if charter.is_retired_offline_key(statement.issuer)
                 && charter.is_excess_removal(&statement)
                 && charter.statement(statement.id()).is_none()
@@ -211,8 +208,7 @@ impl Core {
             }
         }
         let statements = Vec::from_iter(effective.iter().filter_map(|id| space.charter.statement(*id)));
-        // A *marker* is a record that changes no right, such as the dismissal of a warning. It is encoded as frontier
-        // entries with sequence number 0, which accept no change.
+        // A marker is encoded as frontier entries with sequence number 0, which accept no change.
         let has_marker = statements.iter().any(|statement| {
             matches!(&statement.body, StatementBody::Frontier(part) if part.entries.iter().all(|entry| entry.seq == 0))
         });
@@ -290,9 +286,8 @@ impl Core {
         Ok(inserted)
     }
 
-    /// Reduces the charter's *tips*, the statements that no other cites, by signing *anchors*, which do nothing but
-    /// cite them. Each join of a short-lived (*ephemeral*) host leaves a tip, and peers compare charters by their tips.
-    /// This runs after a heartbeat, so members seldom do it at the same time.
+    /// Reduces the charter's tips by signing anchors that cite them. Each join of an ephemeral host leaves a tip, and
+    /// peers compare charters by their tips. This runs after a heartbeat, so members seldom do it at the same time.
     pub(crate) fn merge_tips(&mut self, step: &mut Step<'_>, id: SpaceId) {
         let is_due = |space: &&Space| !space.ephemeral.is_empty() && !space.freshness.is_awaited();
         let Some(space) = self.spaces.get(&id).filter(is_due).filter(|_| !self.peers.policy().is_leaf())

@@ -1,8 +1,8 @@
 //! Loads document histories, extends partial ones on demand, and saves summaries and snapshots of long ones.
 //!
-//! A long history is not read in full. It loads from its *summary*, a saved state of its index, and older changes are
-//! read when needed. Likewise, its view is built from a *snapshot* of the content and the changes after it. A *floor*
-//! is a prefix of the history that lies entirely in the view, so a review need not load it.
+//! A long history is not read in full. It loads from its summary, and older changes are read when needed. Likewise, its
+//! view is built from a snapshot and the changes after it. A floor lies entirely in the view, so a review need not load
+//! it.
 
 use std::collections::BTreeMap;
 

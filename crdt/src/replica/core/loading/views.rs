@@ -1,5 +1,5 @@
-//! Builds the replica's *view* of a document, the content that local edits apply to, and keeps it up to date with the
-//! history. Invalid changes that a build finds are quarantined, and slow builds move to a background thread.
+//! Builds the view of a document that local edits apply to, and keeps it up to date with the history. Invalid changes
+//! that a build finds are quarantined, and slow builds move to a background thread.
 
 use super::validation::takes_long;
 use crate::base::id::{DocumentName, SpaceId};

@@ -1,8 +1,7 @@
 //! Admission of received deltas: checks the author's rights, the quota, sequence numbers and dependencies, and adds the
-//! changes to history one by one. A delta that lacks a dependency waits for it as an *orphan*.
+//! changes to history one by one. A delta that lacks a dependency waits for it as an orphan.
 //!
-//! A change is *late* if a removal of its author did not accept it. It is stored in quarantine, because a member may
-//! have built on it. A forked actor's *cut* is the sequence number of its earliest proven fork.
+//! A late change is stored in quarantine, because a member may have built on it.
 
 use std::collections::VecDeque;
 
@@ -64,7 +63,7 @@ impl Core {
     /// Admits the stored deltas whose dependencies have arrived.
     pub(crate) fn admit_unblocked(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
         while let Some(delta) = self.documents.take_unblocked() {
-            // A forked actor is *pinned* to the branch that a revocation accepted, and its other branch is evicted.
+            // A forked actor is pinned to the branch that a revocation accepted, and its other branch is evicted.
             // Skip such an actor, or the stored tail of the evicted branch would displace the pinned one again.
             let sent = delta.delta();
             if self

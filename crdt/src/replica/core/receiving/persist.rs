@@ -1,5 +1,4 @@
-//! The last stage of the receive path: stores admitted deltas and fork proofs, and buffers *orphans*, the deltas that
-//! still lack a dependency.
+//! The last stage of the receive path: stores admitted deltas and fork proofs, and buffers orphans.
 
 use crate::base::codec;
 use crate::base::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};

@@ -1,9 +1,6 @@
 //! Handles responses from peers: applies the statements and deltas in them, and advances the sync session.
 //!
 //! Responses to confirmation requests, comparisons and notices are passed to those components.
-//!
-//! A *greeting* is the part of a `Hello` for one space. With it comes the peer's *claim* of how current its copy is
-//! and, from a leaf, a *mark* that identifies it as one.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

@@ -64,8 +64,7 @@ impl Core {
         Ok(())
     }
 
-    /// Returns true if the size limits apply only to the *live size*: the snapshot and the changes after it. The whole
-    /// history may then exceed them.
+    /// Returns true if the size limits apply only to the live size, so that the whole history may exceed them.
     ///
     /// This requires a history that uses snapshots and has reached half of a limit.
     pub(crate) fn limits_live_size(

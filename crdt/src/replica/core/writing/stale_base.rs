@@ -1,5 +1,4 @@
-//! Three-way merge for a put whose *base*, the version that the client read, is no longer current. Its edits may
-//! overlap with the changes made since.
+//! Three-way merge for a put whose base is no longer current. Its edits may overlap with the changes made since.
 //!
 //! The put is made on a copy of the base version. If merging it opens no conflict, the merged value is written as an
 //! ordinary change. Otherwise the change on the base is kept, concurrent with the later ones. An actor's changes form a

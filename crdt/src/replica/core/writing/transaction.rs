@@ -1,5 +1,4 @@
-//! The intermediate and final results of a write request. A request is a *transaction*: one or more writes, which are
-//! stored together or not at all.
+//! The intermediate and final results of a write request, whose writes are stored together or not at all.
 
 use super::stale_base::Made;
 use crate::base::id::Actor;

@@ -1,6 +1,6 @@
-//! Anti-entropy for one space's expiring entries (in-memory values with a TTL). It delivers what gossip missed.
+//! Anti-entropy for one space's expiring entries. It delivers what gossip missed.
 //!
-//! Entries are hashed into buckets, and a *digest* holds one hash per bucket. A node that holds entries sends each
+//! Entries are hashed into buckets, and a digest holds one hash per bucket. A node that holds entries sends each
 //! neighbour its digest. Each side then sends its entries in the buckets that differ, a page at a time. A space without
 //! entries causes no traffic and no wake-up.
 

@@ -1,7 +1,7 @@
 //! The stored reply to a write with a request ID, which a retry of that write gets again.
 //!
-//! It has the fields of `Written`, and the *next base*, the version on which an editor bases its next put. That is
-//! under a key that older releases skip, as are a counter's value, the unit and the other results of a transaction.
+//! It has the fields of `Written`, and an editor's next base. That is under a key that older releases skip, as are a
+//! counter's value, the unit and the other results of a transaction.
 
 use minicbor::{Decode, Encode};
 

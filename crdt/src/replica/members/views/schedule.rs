@@ -1,7 +1,6 @@
-//! Decides when to send each neighbour a *membership view* (this node's list of member states) or a report of fetched
-//! changes. There is one schedule per space.
+//! Decides when to send each neighbour a membership view or a report of fetched changes. Each space has one schedule.
 //!
-//! Views go to one queued neighbour at a time, so that the neighbours do not all send the same corrections. A *check*
+//! Views go to one queued neighbour at a time, so that the neighbours do not all send the same corrections. A check
 //! queues a few random neighbours.
 
 use std::collections::{BTreeSet, VecDeque};

@@ -1,6 +1,6 @@
 //! Decides when the keeper carries out a request for erasure.
 //!
-//! In each *round*, the keeper sets a mark, waits until the documents' writers have confirmed it or a later one, and
+//! In each round, the keeper sets a mark, waits until the documents' writers have confirmed it or a later one, and
 //! prunes those documents there. After the first round it holds all that they wrote before the request. A quiet document is
 //! then done. A busy one takes up to four rounds, until every unpruned change has seen all that. A deleted one takes two.
 //!

@@ -1,12 +1,7 @@
 //! The transitions of the pruning state machine, whose stages `work` defines.
 //!
 //! Each call starts the background read for one page of documents, or writes its result and selects the next stage. The
-//! stages make, verify and install a *baseline*, a keeper's signed record of what is pruned. They also apply
-//! erasures and collect garbage.
-//!
-//! A baseline's *blobs* are the pieces of its ledger and bases. Its *height* increases with every baseline, and its
-//! *generation* only with a periodic prune. Two baselines are *rivals* if neither ledger includes the other. A *dormant*
-//! document is deleted and pruned, but keeps its rows until every member knows that.
+//! stages make, verify and install a baseline. They also apply erasures and collect garbage.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Anti-entropy backoff while commits fail. Fetched changes could not be stored, so fetching them repeatedly would only
 //! load peers and the network.
 //!
-//! The backoff records the peers whose data was lost. After each delay this node *probes* the store with an empty
+//! The backoff records the peers whose data was lost. After each delay this node probes the store with an empty
 //! commit, which fails on a full disk. While probes fail, sessions fetch nothing. Otherwise it syncs with one of those
 //! peers, and once a commit succeeds, with each of them.
 

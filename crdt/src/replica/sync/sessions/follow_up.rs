@@ -39,7 +39,7 @@ impl Sessions<'_> {
     }
 
     /// Requests the next ranges or, once the reconciliation is done, plans its offers and fetches. One that a limit has
-    /// ended is done but not complete. It began because the fingerprints differ, so nothing to fetch is a *stall*.
+    /// ended is done but not complete. It began because the fingerprints differ, so nothing to fetch is a stall.
     pub(crate) fn continue_reconcile(
         &mut self,
         step: &Step<'_>,

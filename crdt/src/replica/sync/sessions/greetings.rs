@@ -1,10 +1,8 @@
 //! The handshake of a sync session: builds this node's greetings, and plans statement transfers and reconciliations
-//! from the peer's. A *greeting* is the part of a `Hello` for one space, with the fingerprints of its statements and
-//! items.
+//! from the peer's.
 //!
-//! Extra greetings carry a node's *claim* of how current its copy is, and the *mark* that identifies a leaf. An
-//! `Answer` is a session's result in one space, from which this node decides whether its own copy is current. A sync is
-//! *stalled* if the items differ but reconciling them yields nothing to fetch.
+//! Extra greetings carry a node's freshness claim and a leaf's mark. An `Answer` is a session's result in one space,
+//! from which this node decides whether its own copy is current.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Bulk catch-up for a node that lacks much of a large space: it fetches the documents in name order.
 //!
 //! Items are ordered by hash, so fetching what a reconciliation finds would write to random pages of the store. A node
-//! that is *far behind* therefore pages through the peer's items in name order, and fetches those it lacks. An ordinary
+//! that is far behind therefore pages through the peer's items in name order, and fetches those it lacks. An ordinary
 //! reconciliation follows. It finds whatever the listing missed, so convergence does not depend on this module.
 //!
 //! A peer declares its number of items in an extra greeting, which also shows that it serves listings.

@@ -2,7 +2,7 @@
 //!
 //! Items are ordered by hash, so any page of them may depend on the other pages. However, a response starts with the
 //! deltas that arrived first at the peer. The items that appear in it are the page's *early* items, and the rest are
-//! *late*. Each *round* probes every page once to find its early items, then fetches those of all pages together until
+//! *late*. Each round probes every page once to find its early items, then fetches those of all pages together until
 //! they depend on a late one. The earliest missing delta is always among them, so every round makes progress.
 //!
 //! For example, 3,000 items take three probes of up to 1,024 items, and each probe yields up to 128 early ones. Those

@@ -1,4 +1,4 @@
-//! The data that one wait must get confirmed, kept up to date while pruning or erasure makes edits *overdue*.
+//! The data that one wait must get confirmed, kept up to date while pruning or erasure makes edits overdue.
 
 use std::collections::{BTreeMap, BTreeSet};
 

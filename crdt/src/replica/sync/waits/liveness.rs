@@ -1,6 +1,6 @@
 //! Schedules a leaf's requests for member liveness while it waits for write confirmations.
 //!
-//! A *leaf* connects to hubs only and does not track which members are up, so it must ask a hub whom to wait for.
+//! A leaf does not track which members are up, so it must ask a hub whom to wait for.
 
 use std::time::Duration;
 

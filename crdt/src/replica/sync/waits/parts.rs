@@ -1,4 +1,4 @@
-//! Divides what a wait must confirm into *parts* that each fit in one request. A member counts once it has confirmed all.
+//! Divides what a wait must confirm into parts that each fit in one request. A member counts once it has confirmed all.
 
 use std::ops::Range;
 

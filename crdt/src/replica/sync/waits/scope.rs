@@ -1,5 +1,5 @@
-//! Decides which *overdue* edits block a wait for write confirmation. These are edits that pruning or erasure took out
-//! of their document, so no peer can confirm them.
+//! Decides which overdue edits block a wait for write confirmation. They are no longer in their document, so no peer
+//! can confirm them.
 //!
 //! A wait for the caller's own write follows that write, and ignores older edits. Any other wait covers them all.
 

@@ -1,4 +1,4 @@
-//! Names the members that can restore an *overdue* edit, one that needs pruned or erased history.
+//! Names the members that can restore an overdue edit.
 
 use starling_api::Code;
 use starling_crdt::base::id::{AuthorKey, SpaceId};
