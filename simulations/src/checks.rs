@@ -1,7 +1,7 @@
 //! The oracles, which record what happened outside the nodes, and the checks that judge a run by them.
 //!
-//! Each check owns its state, receives observations together with the run's facts (`fleet`), and returns its
-//! `findings`. [`properties`] has the rules themselves, as plain functions that runs of real processes use too.
+//! Each check owns its state, reads the run's facts from `Fleet`, and returns its findings as `Checked`. [`properties`]
+//! has the rules themselves, as plain functions that runs of real processes use too.
 
 pub(crate) mod acknowledgements;
 pub(crate) mod application;

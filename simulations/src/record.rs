@@ -4,6 +4,8 @@
 //! [`RECORD_VERSION`]. Times are microseconds of virtual time since the start, unless a field states otherwise. An
 //! omitted optional field has no value. Nodes are identified by their index in [`RunRecord::nodes`], and faults by
 //! their index in [`RunRecord::faults`].
+//!
+//! A *span* is the interval of one occurrence of a fault, and a *band* an interval in which a partition was active.
 
 pub(crate) mod coverage;
 mod curves;

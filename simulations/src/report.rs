@@ -1,6 +1,6 @@
 //! Reports of a run, generated from its [`RunRecord`] alone.
 //!
-//! `words` builds sentences and `figures` formats numbers. `summary` has the verdicts and counts, `terminal` prints them, and `page` renders a
+//! `descriptions` builds sentences. `summary` has the verdicts and counts, `terminal` prints them, and `page` renders a
 //! self-contained HTML file. `junit`, `stored` and `trace` are machine-readable.
 
 pub(crate) mod coverage;

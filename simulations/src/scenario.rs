@@ -2,6 +2,8 @@
 //!
 //! A [`Scenario`] is a plain value, read from TOML and validated before anything runs. It is declarative: the simulator
 //! makes the random choices, such as a selector's nodes, from the seed.
+//!
+//! The *drain* is the time after the workload and the faults in which the fleet must converge.
 
 pub(crate) mod application;
 pub(crate) mod clipping;

@@ -5,8 +5,7 @@
 //! the changes in its view (its clean set). A hostile author may name any past that passes a receiver's structural
 //! checks.
 //!
-//! A *record* is a statement, a change or a fork proof, and an author's *floor* is the least set of them that it can
-//! hold. A *run* is one actor's changes to one document. A *clearing* is an admin's statement that resolves a fork.
+//! An author's *floor* is the least set of records that it can hold. A *run* is one actor's changes to one document.
 
 use super::charter::Charter;
 use super::clean;

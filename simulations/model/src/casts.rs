@@ -4,13 +4,10 @@
 //! successors, joiners and a hostile admin's sock puppets.
 //!
 //! A family lists the moves that the search may combine. `Write` and `Issue` sign a change or a statement honestly, and
-//! `Forge` and `Plot` do so from any past. An *equivocator* is an author that forks, and to *clear* it is to resolve
-//! the fork by an admin's statement. To *endorse* a change is to build on it, which keeps it despite its author's
-//! removal.
+//! `Forge` and `Plot` do so from any past.
 //!
 //! The arguments of `Write` and `Forge` are the author, the document and the edit, and those of `Join` the joiner and
-//! its witness. The search fills in the empty `accepts`, `frontier` and `proofs` sets and the number of an invite. To
-//! *re-issue* an edit is to write it again after a fork has excluded it.
+//! its witness. The search fills in the empty `accepts`, `frontier` and `proofs` sets and the number of an invite.
 
 use super::families::{Edit, Family, Move};
 use super::records::{Key, Kind, Prefix, Role};

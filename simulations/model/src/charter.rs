@@ -1,10 +1,11 @@
 //! The charter model's access rules: computes each key's rights, as a pure function of a causally closed set of
 //! statements.
 //!
-//! A *title* is one source of a key's rights: being a founder, a grant or a join. Successions pass titles on. A
-//! statement is *authorised*, permanently, by the live titles of its issuer in its own past. It *stands* (is in effect)
-//! in a larger set depending on that set's removals, which `strata.rs` decides level by level from the founders
-//! outward. Documents and clocks play no part.
+//! A *title* is one source of a key's rights: being a founder, a grant or a join. Successions pass titles on, and a
+//! title's *links* are the grants, joins and successions that it consists of. A statement is *authorised*, permanently,
+//! by the live titles of its issuer in its own past, which are its *support*. It *stands* (is in effect) in a larger
+//! set depending on that set's removals, which `strata.rs` decides level by level from the founders outward. Documents
+//! and clocks play no part.
 //!
 //! The model is a second implementation of `docs/internals/charter-rules.md`, small enough to search exhaustively.
 //! Tests compare the core's charter with it.

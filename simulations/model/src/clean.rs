@@ -2,18 +2,12 @@
 //!
 //! A change's *right* depends only on the statements that its incarnation cites, and never changes. *G* is the set of
 //! changes that have the right, are before every fork's cut or pinned by an admin, are not given up for a re-issue, and
-//! have all their dependencies in G. A change in G is *standing* if one of its author's titles (sources of rights)
-//! carries it past every removal in effect. The result, the *clean* set, is the causal closure of the standing changes
-//! within G.
+//! have all their dependencies in G. A change in G is *standing* if one of its author's titles carries it past every
+//! removal in effect. The result, the *clean* set, is the causal closure of the standing changes within G.
 //!
 //! A title *carries* a change past a removal if the removal cannot end the title, accepts the change, or is cited by
 //! the change's incarnation. A change in G that is not standing is thus clean only if a standing one depends on it,
-//! which *endorses* it. A *re-issue* repeats an edit that was lost to a fork, and *gives up* the original so that the
-//! edit counts once. Branches on a `Defect` are deliberately wrong rules, from `rules.rs`.
-//!
-//! A fork's *cut* excludes an actor's changes to a document from its earliest proven fork on. A change is *pinned* if a
-//! standing revocation or clearing accepts it, and none accepts the other change of its fork. The *links* of a title
-//! are the grants, joins and successions that it consists of.
+//! which *endorses* it. Branches on a `Defect` are deliberately wrong rules, from `rules.rs`.
 
 use super::charter::{Charter, Support, Title, Verdict};
 use super::forks;

@@ -1,5 +1,4 @@
-//! The charter model's documents: their contents, as a pure function of the changes that the rules accept (the clean
-//! set).
+//! The charter model's documents: their contents, as a pure function of the clean set of changes.
 //!
 //! Models just enough of Automerge to detect lost and duplicated edits: a counter whose increments carry edit IDs, one
 //! register, and existence as determined by the heads.

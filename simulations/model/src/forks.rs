@@ -1,11 +1,11 @@
 //! The charter model's fork rules: which changes a fork proof excludes, and which an admin has preserved.
 //!
-//! The *raw cut* of an actor in a document lies just before its earliest proven fork and only moves down. A change
-//! within the frontier of a standing revocation or clearing (an admin's resolution of a fork) is *pinned*: the admin
-//! named it by hash, so no fork excludes it unless another standing frontier names its sibling.
+//! The *raw cut* of an actor in a document lies just before its earliest proven fork and only moves down. It excludes
+//! the actor's changes from there on. A change within the frontier of a standing revocation or clearing is *pinned*:
+//! the admin named it by hash, so no fork excludes it unless another standing frontier names its sibling.
 //!
-//! A statement's *frontier* is the set of changes that it accepts. *Siblings* are the two changes of a fork: they have
-//! the same actor, document and sequence number. A *suspect* is an author with a proven fork that no clearing answers.
+//! *Siblings* are the two changes of a fork: they have the same actor, document and sequence number. An *equivocator*
+//! is an author that has forked, and it is a *suspect* while it has a proven fork that no clearing answers.
 
 use super::charter::{Charter, Verdict};
 use super::records::{ChangeId, Document, Key, Kind, Known, Prefix, StatementId};

@@ -1,15 +1,12 @@
 //! Incremental evaluation of the charter model's rules, one record at a time, as in a real node.
 //!
-//! It maintains the clean set: the changes that documents are built from. The search compares it with an evaluation
-//! from scratch.
+//! It maintains the clean set. The search compares it with an evaluation from scratch.
 //!
 //! A new change is checked once, and if it is standing it endorses its dependencies. A statement, proof or re-issue
 //! triggers a full re-evaluation only if it can affect older changes, by altering the standing removals, links,
 //! clearings, cuts or given-up changes.
 //!
-//! A change is *standing* if it stays in effect by its author's own rights, and it *endorses* its dependencies by
-//! keeping them in the clean set too. *Links* are the standing statements that are not only removals, such as grants
-//! and joins. `clean.rs` and `forks.rs` have the rules themselves.
+//! `clean.rs` and `forks.rs` have the rules themselves.
 
 use super::charter::Charter;
 use super::clean::{self, Classification};

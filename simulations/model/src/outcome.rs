@@ -1,13 +1,10 @@
 //! The charter model's properties about membership alone: the outcomes that removals and joins must have.
 //!
 //! Each property takes one evaluated set of records and describes the first violation, in which `s3` means statement 3.
-//! A statement is *void* if it does not stand. A *cycle* is a set of removals that strike each other, as when two
-//! admins revoke each other concurrently; all of them stand. *Nearer* and *farther* compare levels: distances from the
-//! founders. An *overrun* is an invite that admitted more keys than it allows.
+//! Removals that strike each other in a cycle all stand. An *overrun* is an invite that admitted more keys than it
+//! allows.
 //!
-//! The verdict lists the standing statements: in `removals` those that take rights, and in `links` the grants, invites,
-//! joins, clearings and successions. A title's `line` is the chain of keys that have held it, and its *links* are the
-//! statements that added them. A statement's *support* is the titles that authorised it in its own past.
+//! A title's `line` is the chain of keys that have held it.
 
 use super::charter::MEMBER_LEVEL;
 use super::properties::Evaluated;

@@ -2,10 +2,9 @@
 //!
 //! Where possible they are stated independently of the functions under test.
 //!
-//! A *record* is a statement, a change or a fork proof. This file checks that neither arrival order nor claimed times
-//! affect the result, that the *clean* set (the changes that documents are built from) is causally closed and never has
-//! both branches of a fork, that a fork's cut never rises, that no increment counts twice, and that deletes take effect
-//! as specified. It also runs the properties in `outcome.rs`, `work.rs` and `recovery.rs`.
+//! This file checks that neither arrival order nor claimed times affect the result, that the clean set is causally
+//! closed and never has both branches of a fork, that a fork's cut never rises, that no increment counts twice, and
+//! that deletes take effect as specified. It also runs the properties in `outcome.rs`, `work.rs` and `recovery.rs`.
 
 use super::charter::{Charter, Verdict};
 use super::clean;

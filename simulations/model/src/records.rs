@@ -5,8 +5,7 @@
 //! causal closure. [`Known`] is the set of records that one node holds. It is *closed* if it contains the dependencies
 //! of all its records, which a real node requires before it treats a record as known.
 //!
-//! An *equivocator* is an author that has forked. What a removal *accepts* stays in effect despite it: statements are
-//! listed in `accepts`, and changes in `frontier`. A *re-issue* is a change that repeats edits lost to a fork.
+//! A removal lists the statements that it accepts in `accepts`, and the changes in `frontier`.
 
 use super::set::Set;
 

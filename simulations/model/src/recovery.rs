@@ -1,14 +1,13 @@
 //! The charter model's properties about fork recovery: no edit is lost, and none is applied twice.
 //!
-//! Two honest nodes, each holding any causally closed subset of the records, write the edits that they lost to a fork
-//! again (re-issue them). They then sync and repeat until no edit is lost.
+//! Two honest nodes, each holding any causally closed subset of the records, re-issue the edits that they lost to a
+//! fork. They then sync and repeat until no edit is lost.
 //!
-//! A *suspect*, or equivocator, is an author that has forked. Re-issuing must also end: an increment is re-issued at
-//! most once per suspect, and once more per suspect for each *clearing*, an admin's statement that resolves a fork.
+//! Re-issuing must also end: an increment is re-issued at most once per suspect, and once more per suspect for each
+//! clearing.
 //!
 //! The model's document has a counter (`increments`) and a register (`put`). A re-issue lists the changes that it
-//! replaces in `gives_up`. The *clean* changes are those that documents are built from. A node's `floor` is the least
-//! set of records that it can hold, and `holdings` lists the closed sets that contain it.
+//! replaces in `gives_up`.
 
 use super::behaviour::{closed_sets, floor};
 use super::charter::Charter;

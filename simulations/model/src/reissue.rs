@@ -1,12 +1,11 @@
 //! Fork recovery in the charter model: an honest author repeats (*re-issues*) the edits that it lost to another
 //! author's fork.
 //!
-//! Only changes that left G, the set of admissible changes, are re-issued, because no later record undoes that loss. A
-//! change that only a removal excludes may return, so it is endorsed by a change on top (`readmit`) or left alone. A
-//! re-issue names the changes that it permanently gives up and the proofs that it answers. It builds on nothing that a
-//! known equivocator could still invalidate.
+//! Only changes that left G are re-issued, because no later record undoes that loss. A change that only a removal
+//! excludes may return, so it is endorsed by a change on top (`readmit`) or left alone. A re-issue names the proofs
+//! that it answers, and the changes that it permanently *gives up* so that each edit counts once. It builds on nothing
+//! that a known equivocator could still invalidate.
 //!
-//! An *equivocator* is an author that has forked, and it is a *suspect* until an admin's statement resolves the fork.
 //! `clean.rs` defines G and the clean set. Branches on a `Defect` are deliberately wrong rules, from `rules.rs`.
 
 use super::charter::Charter;

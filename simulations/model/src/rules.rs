@@ -3,8 +3,7 @@
 //! Each defect is a rejected alternative rule or a likely implementation mistake. Tests check that the model detects
 //! every one.
 //!
-//! The variants use the terms of `docs/internals/charter-rules.md`. *Void* means struck, a *frontier* is the set of
-//! changes that a statement accepts, and to *endorse* a change is to keep it in the document by building on it.
+//! The variants use the terms of `docs/internals/charter-rules.md`.
 
 /// One rule replaced by a wrong one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,7 +1,5 @@
-//! The bounded model checker: checks every history of a family (one search space), and every causally closed subset of
-//! its records.
+//! The bounded model checker: checks every history of a family, and every causally closed subset of its records.
 //!
-//! A record's *code* is a hash of its content and of the codes that it names, so it does not depend on creation order.
 //! A set's code is the sum of its records' codes, minimised over the permutations of interchangeable authors. Histories
 //! and sets whose code was already seen are skipped.
 //!

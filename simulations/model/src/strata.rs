@@ -1,16 +1,18 @@
-//! Decides which charter statements stand (are in effect) in the model, level by level from the founders outward.
+//! Decides which charter statements stand in the model, level by level from the founders outward.
 //!
-//! Each level is a *stratum*. The founders' statements come first, then those of the admins they admitted, and so on,
-//! with non-admins last. A removal affects only its own stratum and later ones, so a decided stratum never changes.
+//! A statement's *level* is its issuer's distance from the founders, who have level 0; *nearer* and *farther* compare
+//! levels. The statements of one level form a *stratum*. The founders' statements come first, then those of the admins
+//! they admitted, and so on, with non-admins last. A removal affects only its own stratum and later ones, so a decided
+//! stratum never changes.
 //!
-//! Within a stratum, removals may strike (void) each other. A statement stands once its issuer has a title (a source of
-//! rights) that no standing removal ends, and is void once standing removals end all of them. Any statement still
-//! undecided is on a cycle of removals or depends on one. If a cycle depends on nothing outside itself, all its
-//! removals stand, and evaluation continues.
+//! Within a stratum, removals may strike each other. A statement stands once its issuer has a title that no standing
+//! removal ends, and is *void* once standing removals end all of them. Any statement still undecided is on a cycle of
+//! removals or depends on one. If a cycle depends on nothing outside itself, all its removals stand, and evaluation
+//! continues.
 //!
-//! Taking rights and giving them are two *aspects*, decided separately because a succession (a key rotation) has both.
-//! The result lists the statements whose aspects stand as `removals` and `links`. Branches on a `Defect` are
-//! deliberately wrong rules, from `rules.rs`.
+//! Taking rights and giving them are two *aspects*, decided separately because a succession has both. The result lists
+//! the statements whose aspects stand as `removals`, which take rights, and `links`: the grants, invites, joins,
+//! clearings and successions. Branches on a `Defect` are deliberately wrong rules, from `rules.rs`.
 
 use super::charter::{Charter, Level, MEMBER_LEVEL, Title, Verdict};
 use super::records::{Kind, Role, StatementId};

@@ -1,13 +1,10 @@
 //! The charter model's properties about changes: a removed author gains nothing, and accepted work stays.
 //!
-//! They state which changes must be in the clean set, from which documents are built, and which must not.
+//! They state which changes must be in the clean set, and which must not.
 //!
-//! A removal *accepts* the changes in its *frontier*, which stay in effect despite it. A change is *outcast* if its
-//! author was removed or never validly admitted, and it was not accepted. A key's *admissions* are the grants, joins
-//! and successions that gave it rights. In messages, `c3` is change 3 and `s3` is statement 3.
-//!
-//! The verdict lists the standing statements: in `removals` those that take rights, and in `links` the others. A
-//! succession can be in both. A statement's *level* is its issuer's distance from the founders, who have level 0.
+//! A change is *outcast* if its author was removed or never validly admitted, and it was not accepted. A key's
+//! *admissions* are the grants, joins and successions that gave it rights. In messages, `c3` is change 3 and `s3` is
+//! statement 3.
 
 use super::properties::Evaluated;
 use super::records::{ChangeId, History, Key, Kind, Prefix, Role, StatementId};

@@ -4,11 +4,8 @@
 //! It observes client replies, store rows and document heads, and uses only the core's public read interface. It only
 //! collects facts; [`crate::checks::properties`] checks them.
 //!
-//! A *chain* is the sequence of one actor's changes to one document. Identifiers such as `ChainKey` call it a run.
-//!
-//! A `ChainKey` is a (document, actor) pair, and a chain's *tip* is its last sequence number and hash. The *shared* space
-//! is the one that has every node. Among the anomalies, `Bare` is a change that is held without a dependency, and
-//! `Hollow` is a node's own change that is in its frontier but not in its store.
+//! A *chain* is the sequence of one actor's changes to one document. Its *tip* is its last sequence number and hash.
+//! Some of the ledger's methods call a chain a run.
 
 pub mod anomaly;
 pub(crate) mod archive;

@@ -1,8 +1,7 @@
-//! The simulator's checkers for the invariants, called *properties* here and numbered as in
-//! `docs/internals/architecture.md`.
+//! The invariants of `docs/internals/architecture.md` as the enum [`Property`], and the rules that check them.
 //!
-//! Each is a plain function of what the test oracle and the simulated world have observed. It shares no code with the
-//! core, and has a test in which it fails. Properties 6 and 15 are tested with injected defects.
+//! Each rule is a plain function of what the test oracle and the simulated world have observed. It shares no code with
+//! the core, and has a test in which it fails. Properties 6 and 15 are tested with injected defects.
 
 pub mod authenticity;
 pub(crate) mod authority;

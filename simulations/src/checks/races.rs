@@ -2,8 +2,7 @@
 //! replace, edit and delete concurrently.
 //!
 //! Each node of a race creates the document and then makes a second write, which depends on the kind of race and on the
-//! node's *rank*, its position in the race. Where the kind has a removal or a deletion, rank 0 makes it. `rests_on(a,
-//! b)` is true if `a` is in the causal past of `b`.
+//! node's *rank*, its position in the race. Where the kind has a removal or a deletion, rank 0 makes it.
 
 use std::collections::BTreeMap;
 

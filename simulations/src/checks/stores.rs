@@ -1,4 +1,5 @@
-//! Checks of one node's store: its integrity, causal closure and size, and that it never moves backwards.
+//! Checks of a node's store: its integrity, causal closure and size, that it holds no other space's data, and that it
+//! never moves backwards.
 
 use std::collections::BTreeMap;
 

@@ -8,8 +8,7 @@
 //! `Operator` takes each planned `Step`. `Site` holds the hosts and runs commands on them. `Agreement` knows the
 //! expected membership and waits for the members to show it. Writes are checked in two ways: `Ledger` tracks which
 //! hosts show each numbered write of the background workload, and `Documents` compares the operator's own documents
-//! with the reference model in `model`. A `Finding` is a violation of a numbered invariant, and a `Halt` ends the drill
-//! early.
+//! with the reference model in `model`. A `Halt` ends the drill early.
 
 mod admin;
 mod agreement;

@@ -1,10 +1,8 @@
 //! The main loop of a run on real processes: plays the scheduled writes and faults in real time, and records what
 //! happens.
 //!
-//! The schedule comes from `simulated`, the simulated run with the same seed. The *drain* is the time after the
-//! workload and the faults in which the fleet must converge. A *sighting* records when a node's watch reported a
-//! document's heads. Confirmations and member states are checked only while `Health` says that the fleet has been
-//! connected and free of faults for a while. The numbers passed to `check` are those of the invariants.
+//! The schedule comes from `simulated`, the simulated run with the same seed. Confirmations and member states are
+//! checked only while `Health` says that the fleet has been connected and free of faults for a while.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,7 @@
 //! Checks the observations of a run on real processes and builds its run record, using the simulator's properties and
 //! definitions.
 //!
-//! A *sighting* records that a node showed certain heads of a document at a certain time, and a *band* is an interval
-//! in which a partition was active. A fault has *fired* if it had an effect, and is *drawn* if it was chosen at random.
-//! Properties have the numbers of the invariants.
+//! A *sighting* records that a node showed certain heads of a document at a certain time.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

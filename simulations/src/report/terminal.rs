@@ -30,7 +30,8 @@ pub struct OutputFiles {
     pub page: Option<String>,
 }
 
-/// Sanitises `text` by replacing control characters other than newlines, and bidirectional controls. Runs and scenarios may be untrusted.
+/// Sanitises `text` by replacing control characters other than newlines, and bidirectional controls. Runs and
+/// scenarios may be untrusted.
 pub fn sanitise(text: &str) -> String {
     text.replace(|c: char| starling_api::command::is_terminal_control(c) && c != '\n', "\u{fffd}")
 }

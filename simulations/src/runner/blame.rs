@@ -56,7 +56,8 @@ pub(super) fn verify_loss(record: &mut RunRecord, lossless: &RunRecord) {
     }
 }
 
-/// The faults to test by rerunning: first those active near a violation, then those that can lose writes, then the most recent.
+/// The faults to test by rerunning: first those active near a violation, then those that can lose writes, then the
+/// most recent.
 fn suspects(record: &RunRecord) -> Vec<u32> {
     let mut fired: Vec<_> =
         (0..).zip(&record.faults).filter(|(_, fault)| fault.fired > 0 && !fault.is_action()).collect();

@@ -33,7 +33,8 @@ impl Run<'_> {
     ///   space is the shared one. Only then does `host.copy`, the simulated `sync.json`, apply. The other two ways pass
     ///   it on, so that the node also awaits a sync.
     /// - `LocalRequest::Bootstrap`, if the node can approve its own join with the bootstrap secret. It needs no peer.
-    /// - `LocalRequest::Join` with a sync to await if it cannot, as for a reader or a writer of one prefix, which has a ticket with fewer rights.
+    /// - `LocalRequest::Join` with a sync to await if it cannot, as for a reader or a writer of one prefix, which has a
+    ///   ticket with fewer rights.
     ///   A member must approve the join.
     pub(super) fn rejoin(&mut self, node: usize) {
         let Some(reader) = self.fleet.world.node(node).reader() else { return };

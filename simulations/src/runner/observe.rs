@@ -1,4 +1,5 @@
-//! Hands the events of the simulated world to the oracle and the checks.
+//! Hands the events of the simulated world to the oracle and the checks, and starts the processes that no fault keeps
+//! down.
 
 use starling_crdt::replica::LogEvent;
 use starling_crdt::store::StoreError;

@@ -1,4 +1,6 @@
 //! Runs a scenario's `[retention]` and `[[readmit]]`, and the workload that creates and deletes short-lived documents.
+//!
+//! It also cuts the power during prunes, and hands each node's commits to the checks of pruning.
 
 use starling_crdt::base::id::{DocumentName, SpaceId};
 use starling_crdt::document::{Edit, Json, Pointer};

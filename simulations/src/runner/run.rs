@@ -1,4 +1,6 @@
 //! The state and main loop of one run, which advances the world and executes scheduled actions.
+//!
+//! `Run` owns the `Fleet` and the `Checks`. It hands observations to the checks, and adds their results to `Findings`.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

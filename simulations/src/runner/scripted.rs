@@ -3,8 +3,7 @@
 //! Each node runs one script, as an application would: a write begins, and its `if` is read, only when the node runs
 //! and the previous write has its reply and its confirmation.
 //!
-//! These are the scenario's *own* writes, as opposed to the random workload. The *journal* counts their outcomes and
-//! checks the scenario's assertions.
+//! The journal counts their outcomes and checks the scenario's assertions.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,7 @@
-//! Runs the checks that inspect the whole fleet: once when all faults have ended, and once at the end of the run.
+//! Runs the final heal and the end-of-run checks.
+//!
+//! A *sweep* inspects the store and documents of every running honest node. One runs when all faults have ended, and
+//! one at the end of the run. A run that prunes or erases has only the second.
 
 use super::run::Run;
 use crate::checks::clients::reading::Occasion;

@@ -2,6 +2,11 @@
 //! procedures on real processes.
 //!
 //! This module resolves the `[[action]]` tables into steps, and checks that an operator could take them in order.
+//!
+//! A *hub* is a host that is not behind NAT. With `sites = true`, every other host is a *site*: besides the shared
+//! space, which has index 0, it has its own space with the hubs. An isolated host keeps running (`Apart`), restarts
+//! (`Behind`), starts from a backup (`Restored`) or is replaced (`Empty`), and an `Arrival` is its first command at the
+//! heal.
 
 mod rules;
 

@@ -1,7 +1,7 @@
 //! Fault planning: the times, target nodes and parameters of every fault.
 //!
 //! All random choices are made before the run, from streams keyed by the fault's position in the file and its
-//! occurrence (the index of its repetition). Removing the last fault therefore changes no other.
+//! occurrence. Removing the last fault therefore changes no other.
 //!
 //! A *swizzle-clog* partition isolates nodes one by one and reconnects them in another order. A *bridge* has one node
 //! on both sides, and the sides of a *non-transitive* partition form a ring. Large constants in the key of a random

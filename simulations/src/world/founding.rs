@@ -4,8 +4,7 @@
 //! real replica. Every member starts with a copy of the resulting rows, as if it had joined and synced earlier, so a
 //! run spends no time on setup. A node that joins during the run only gets an invite.
 //!
-//! The *shared* space has every node. A *bootstrap secret* lets a host approve its own join. Members that join with an
-//! *ephemeral* invite count as gone after an absence of `gone_after`. *Drafts* are statements that are not signed yet.
+//! Members that join with an ephemeral invite count as gone after an absence of `gone_after`.
 
 use std::collections::BTreeMap;
 

@@ -3,9 +3,9 @@
 //! A message reaches only the neighbours that subscribe to its topic. A leaf forwards nothing, and its hub can withhold
 //! a message from it. A packet that brings its receiver nothing new costs bytes but no event.
 //!
-//! The router keeps a broadcast tree for each publisher and topic. It sends a message in full over the tree's *eager*
+//! The router keeps a broadcast tree for each publisher and topic. It sends a message in full over the tree's eager
 //! links, and only its ID over the others. A control packet announces IDs (`have`), requests messages (`want`) and adds
-//! or removes eager links. A *leaf* is a node that connects only to its *hubs*, and a *parcel* is one frame.
+//! or removes eager links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

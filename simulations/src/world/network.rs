@@ -5,8 +5,7 @@
 //! with the same key replaces the first one's connection.
 //!
 //! A `process` number identifies one start of a node, so that events for an earlier one are ignored. A connection is
-//! *half open* if the process at either end is gone. A `way` is a direction, given by the index of the sending end. The
-//! last argument of `deliver` is the number of signature checks to charge in virtual time.
+//! *half open* if the process at either end is gone. A `way` is a direction, given by the index of the sending end.
 
 use starling_crdt::base::address::Address;
 use starling_crdt::base::id::AuthorKey;

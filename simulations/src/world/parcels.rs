@@ -2,9 +2,7 @@
 //!
 //! A *parcel* is one frame on a connection.
 //!
-//! A `way` is a direction of a connection, given by the index of the sending end. `standing` returns a node's
-//! connection to a peer. The link model returns a `fare`: the frame's arrival time, any duplicate or damage, and the
-//! faults that affected it. The last argument of `deliver` is the number of signature checks to charge in virtual time.
+//! The link model decides each frame's arrival time, any duplicate or damage, and the faults that affected it.
 
 use std::sync::Arc;
 

@@ -4,7 +4,8 @@
 //! are numbered in causal order. A *view* is the set of changes behind a node's heads, and its *twin* is the document
 //! that those changes build without any pruning.
 //!
-//! A *readmission* writes an overdue or quarantined edit again. If a base is *replaced* by a rival one, its value is
+//! A change is *held* by the nodes that have had it, and *listed* once one reports it as overdue or quarantined. It is
+//! *contested* if it creates the document concurrently with another. If a base is replaced by a rival one, its value is
 //! saved as a single overdue edit, under a hash that is derived from one of its heads.
 
 use std::collections::{BTreeMap, BTreeSet};

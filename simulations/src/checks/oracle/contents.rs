@@ -1,6 +1,6 @@
 //! The state of a document that pruning must preserve: its value, conflicts and heads.
 //!
-//! The simulator compares it with that of the document's *twin*, which is built from the same changes without pruning.
+//! The simulator compares it with that of the document's twin.
 
 use starling_crdt::base::id::ChangeHash;
 use starling_crdt::document::{Conflict, Document, Json};

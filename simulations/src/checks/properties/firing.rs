@@ -1,4 +1,4 @@
-//! Property 18: every requested fault takes effect.
+//! Property 18: every requested fault takes effect. One that did has *fired*.
 
 /// Reports the requested faults that had no effect. Each item is (name, times fired).
 pub fn check<'a>(requested: impl IntoIterator<Item = (&'a str, u64)>) -> Vec<String> {

@@ -1,16 +1,7 @@
-//! The procedures of a drill (a recovery rehearsal) that use the offline admin key: issuing bootstrap secrets, revoking
-//! hosts, granting roles and rotating the key itself.
+//! The procedures of a drill that use the offline admin key: issuing bootstrap secrets, revoking hosts, granting roles
+//! and rotating the key itself.
 //!
 //! During a partition a node may refuse them. They then return false, and the operator repeats them after the heal.
-//!
-//! A *bootstrap secret* is a file with which a host joins without reaching a member, and a `Slot` says which space and
-//! hosts one is for. `on` is the host that a procedure concerns, and `by` the member at which its command runs. The
-//! *roster* is the membership that the drill expects. `Needs` names the sync without which a node must refuse a
-//! command.
-//!
-//! A `Slot` is a pair: the space's index, and the site whose own secret it is, if any. A *site* is a host behind NAT
-//! that has its own space besides the shared one, which has index 0. It is unrelated to `Site`, which runs commands.
-//! `Agreement::amend` runs a command at a (host, space), and returns `None` if it is refused during a partition.
 
 use super::Halt;
 use super::agreement::{self, Agreement, Needs};

@@ -1,18 +1,12 @@
-//! The convergence check between the procedures of a drill (a recovery rehearsal).
+//! The convergence check between the procedures of a drill.
 //!
 //! It tracks the membership that the operator's commands should have produced, and waits until the members show that
 //! membership and every confirmed write.
 //!
-//! That expected membership is the `Roster`. `Agreement` also holds the operator's partition, in which *side* 0 is the
-//! main group and side 1 the isolated hosts, and it gives the other procedures their timeouts and their way to report
-//! findings. It checks that confirmed writes are kept (invariant 25), that a hidden write or a reversed membership has
-//! a warning (26), and that a stale node refuses commands (27). A wait that is *overdue* has timed out; this is
-//! unrelated to overdue edits.
-//!
-//! An isolated host has kept running (`Apart`), restarted (`Behind`), started from a backup (`Restored`) or been
-//! replaced (`Empty`). A host's `view` holds the numbers of the writes that it shows now, and `shown` all that its
-//! present directory has shown. A write is *late* if its author was revoked by a node that may not have had it. It
-//! *must stay* if it is confirmed and not late.
+//! `Agreement` also holds the operator's partition, in which *side* 0 is the main group and side 1 the isolated hosts,
+//! and it gives the other procedures their timeouts and their way to report findings. It checks that confirmed writes
+//! are kept (invariant 25), that a hidden write or a reversed membership has a warning (26), and that a stale node
+//! refuses commands (27). A wait that is *overdue* has timed out; this is unrelated to overdue edits.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

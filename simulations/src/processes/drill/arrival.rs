@@ -1,14 +1,13 @@
-//! Tests the first command of an isolated host as its partition heals, in a drill (a recovery rehearsal).
+//! Tests the first command of an isolated host as its partition heals, in a drill.
 //!
-//! The host may not know yet that its edits are overdue, which means that they need pruned or erased history. Nothing
-//! here waits for the members to agree. If a command says that writes are delivered, the drill acts on that at once.
+//! The host may not know yet that its edits are overdue. Nothing here waits for the members to agree. If a command says
+//! that writes are delivered, the drill acts on that at once.
 //!
 //! The step chooses the command: a write, a write with `--confirm`, `wait` or `space leave`. A confirmed write must be
 //! on another member: shown, in a conflict or in quarantine. If `wait` or `space leave` succeeds, the operator destroys
 //! and replaces the host, so a write that it had not delivered is found missing later.
 //!
-//! A `Place` is a field of the document, and side 0 is the main side. An *unguarded token* is a unique value that the
-//! host may write before it knows of every revocation.
+//! An *unguarded token* is a unique value that the host may write before it knows of every revocation.
 
 use serde_json::json;
 use starling_api::ExitCode as Exit;

@@ -1,16 +1,14 @@
-//! Handles the edits that a partition leaves in quarantine, in a drill (a recovery rehearsal).
+//! Handles the edits that a partition leaves in quarantine, in a drill.
 //!
 //! The simulated operator readmits, forces, discards or dismisses them. The drill then checks that these decisions
 //! survive a restart or a restore.
 //!
-//! An edit is *overdue* if it needs history that was pruned or erased while its host was away. `readmit` writes again
-//! those that clash with nothing. The seed then chooses for the rest: `--force` overwrites the present value,
-//! `--discard` gives up one edit, and `dismiss` gives up all that remain.
+//! `readmit` writes again the overdue edits that clash with nothing. The seed then chooses for the rest: `--force`
+//! overwrites the present value, `--discard` gives up one edit, and `dismiss` gives up all that remain.
 //!
-//! `Documents` compares the hosts' documents with the reference model (the values that the manual predicts) after the
-//! merge, after each kind of `readmit`, and at the end. After the restart or restore, no value may differ and none of
-//! the host's decided edits may be listed again (invariant 29). `Site` runs the commands. `Agreement` knows the
-//! members, bounds each wait and records findings. The partition has healed, so every host is on side 0, the main side.
+//! `Documents` compares the hosts' documents with the reference model after the merge, after each kind of `readmit`,
+//! and at the end. After the restart or restore, no value may differ and none of the host's decided edits may be listed
+//! again (invariant 29). The partition has healed, so every host is on side 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,13 +1,12 @@
-//! Model-based testing of the document commands in a drill (a recovery rehearsal).
+//! Model-based testing of the document commands in a drill.
 //!
 //! It runs the commands that change the simulated operator's documents, and compares each result with the reference
 //! model.
 //!
-//! For each document, `Documents` keeps the model's log of operations and the version that each *side* of a partition
-//! must show: 0 is the main side, and 1 the isolated hosts. Values are compared as *atoms*: strings, list elements,
-//! words and counter amounts. Most written values contain a unique number, which identifies their write. A difference
-//! is reported as a lost write (invariant 25), a returned document (29) or a wrong counter (31), and the model then
-//! continues from what was shown.
+//! For each document, `Documents` keeps the model's log of operations and the version that each side of a partition
+//! must show. Values are compared as atoms. Most written values contain a unique number, which identifies their write.
+//! A difference is reported as a lost write (invariant 25), a returned document (29) or a wrong counter (31), and the
+//! model then continues from what was shown.
 
 mod partition;
 mod taking_back;

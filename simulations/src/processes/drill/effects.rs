@@ -1,11 +1,10 @@
-//! Coverage counters of a drill (a recovery rehearsal): how often each action and each outcome took effect.
+//! Coverage counters of a drill: how often each action and each outcome took effect.
 //!
 //! A check proves nothing about one that never did.
 //!
 //! An *action* is a kind of planned step. An *outcome* is a case that a step may reach, such as a merge with a
-//! conflict. An edit is *held* if it waits in quarantine after a partition, and has *returned* if it merged by itself
-//! although the other side had pruned. An undo is *exact* if the reference model predicts its result, and *bounded* if
-//! it only limits it.
+//! conflict. An edit has *returned* if it merged by itself although the other side had pruned. An undo is *exact* if
+//! the reference model predicts its result, and *bounded* if it only limits it.
 
 use std::collections::BTreeMap;
 

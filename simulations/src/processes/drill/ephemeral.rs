@@ -1,4 +1,4 @@
-//! Tests an ephemeral (short-lived) host in a drill (a recovery rehearsal).
+//! Tests an ephemeral (short-lived) host in a drill.
 //!
 //! The host must hand over its last write when it stops, and every member must then show it as gone without an
 //! operator's help.

@@ -1,11 +1,6 @@
-//! The short procedures of a drill (a recovery rehearsal), such as registering an entry, compacting a store or inviting
-//! a guest.
+//! The short procedures of a drill, such as registering an entry, compacting a store or inviting a guest.
 //!
 //! Each checks its own result, and leaves the fleet's members and documents as they were.
-//!
-//! `step.on` is the host that a procedure concerns, and `step.by` the member at which the operator changes the
-//! membership. A host is *unaware* while it is isolated with a restored or empty directory. To *write off* a member is
-//! to dismiss the warning that it is away.
 
 use std::path::Path;
 

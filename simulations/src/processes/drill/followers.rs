@@ -1,5 +1,4 @@
-//! Checks property 37 throughout a drill (a recovery rehearsal), with clients that follow the space that all hosts
-//! share.
+//! Checks property 37 throughout a drill, with clients that follow the space that all hosts share.
 //!
 //! A watch runs on every host, and `starling sync` on the first. None may ever drop a live document, and each must
 //! catch up with its host. If the host was replaced, `sync` may first wait for a version that was lost or pruned. It

@@ -1,4 +1,4 @@
-//! The retention, expiry and erasure procedures of a drill (a recovery rehearsal).
+//! The retention, expiry and erasure procedures of a drill.
 //!
 //! In the end no member may still hold data that should have been pruned, expired or erased.
 //!
@@ -6,9 +6,7 @@
 //! (invariant 36). To *outlast* an isolated host is to keep the partition until the main side has pruned without it, so
 //! that its edits become overdue. Erased values are searched for in each member's files after a restart (34).
 //!
-//! A step's commands run at the member `by`, or at the host `on` for a write. A *hub* is a host that is not behind NAT,
-//! and `step.with` is one that must not become a keeper. The last argument of `Agreement::hosts` is a side of the
-//! partition, where 0 is the main side. A host is *unaware* while it is isolated with a restored or empty directory.
+//! A step's commands run at the member `by`, or at the host `on` for a write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,16 +1,13 @@
-//! The procedures of a drill (a recovery rehearsal) on whole hosts, as the manual describes them: revocation after a
-//! theft, key rotation, backup, restore and replacement.
+//! The procedures of a drill on whole hosts, as the manual describes them: revocation after a theft, key rotation,
+//! backup, restore and replacement.
 //!
-//! `on` is the host that a procedure concerns, and `by` the member at which the operator changes the membership. A
-//! *restore* uses a backup, and a *rollback* a plain copy of the directory. A *spare* is a replacement that was once
+//! A *restore* uses a backup, and a *rollback* a plain copy of the directory. A *spare* is a replacement that was once
 //! started, cut off, with the fleet's first bootstrap secrets. To *settle* is to wait until the members agree. The
 //! checks here are that a stale or empty host does not act as if it were current (invariant 27), and that a host with a
 //! rotated key warns of it (26).
 //!
-//! The *roster* is the expected membership. *Intruders* are processes that run with a removed key or a closed secret. A
-//! *hub* is a host that is not behind NAT, and with *sites* every other host has a space of its own. A host is
-//! *unaware* while it is isolated with a restored or empty directory. `Reachability::Alone` cuts each listed host off from
-//! all others, and `Reachability::Apart` separates the listed groups.
+//! `Reachability::Alone` cuts each listed host off from all others, and `Reachability::Apart` separates the listed
+//! groups.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,5 +1,4 @@
-//! Checks property 28 in a drill (a recovery rehearsal), with *intruders*: nodes that use a removed key or a closed
-//! bootstrap secret.
+//! Checks property 28 in a drill, with *intruders*: nodes that use a removed key or a closed bootstrap secret.
 //!
 //! They keep running to the end of the drill, and must read nothing new.
 

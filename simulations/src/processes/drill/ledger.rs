@@ -1,12 +1,12 @@
-//! The state that the tasks of a drill (a recovery rehearsal) share: every write, what each process shows, and the
-//! violations found so far.
+//! The state that the tasks of a drill share: every write, what each process shows, and the violations found so far.
 //!
 //! Each new observation is checked against the properties that must hold at every moment.
 //!
 //! Those are that a member keeps showing the writes that must stay (invariant 25), and that a removed key reads nothing
-//! new (28). Writes are numbered, and a *view* is the set of numbers that a process shows. A write is *late* if its
-//! author is a guest, an intruder or a stolen host, unless the revoking member had already shown it. The operator's own
-//! documents are tracked in `documents.rs` instead. This ledger is unrelated to retention's.
+//! new (28). Writes are numbered, and a *view* is the set of numbers that a process shows now; `shown` has all that its
+//! present directory has shown. A write is *late* if its author is a guest, an intruder or a stolen host, unless the
+//! revoking member had already shown it. It *must stay* if it is confirmed and not late. The operator's own documents
+//! are tracked in `documents.rs` instead. This ledger is unrelated to retention's.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,13 +1,12 @@
-//! The reference model of one document in a drill (a recovery rehearsal): every acknowledged operation, and what each
-//! side of a partition must show.
+//! The reference model of one document in a drill: every acknowledged operation, and what each side of a partition must
+//! show.
 //!
-//! It follows the manual and shares no code with the core. A value is an item with an ID. An operation adds items, and
-//! removes those that it knowingly replaces. Where the manual leaves a result open, the drill records what it was
-//! shown.
+//! It follows the manual and shares no code with the core. A value is an *item*: an atom in a place, with an ID. An
+//! operation adds items, and removes those that it knowingly replaces. A result is *open* if the manual allows several,
+//! and the drill then records what it was shown.
 //!
-//! An item is an *atom* (a string, list element, word or counter amount) in a *place* (a field). `Log` holds the
-//! operations, and a `Version` is the operations that one side has seen, with the items that remain. To *observe* is to
-//! record a shown result as an operation. A value is replaced *knowingly* if the writer had seen it.
+//! `Log` holds the operations, and a `Version` is the operations that one side has seen, with the items that remain. To
+//! *observe* is to record a shown result as an operation. A value is replaced *knowingly* if the writer had seen it.
 
 mod content;
 mod merge;

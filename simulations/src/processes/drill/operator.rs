@@ -1,14 +1,10 @@
-//! The simulated operator of a drill (a recovery rehearsal): executes each planned step, makes and heals partitions,
-//! and runs the final checks.
+//! The simulated operator of a drill: executes each planned step, makes and heals partitions, and runs the final
+//! checks.
 //!
-//! A step concerns the host `on`, and changes the membership at the member `by`. An isolated host keeps running
-//! (`Apart`), restarts (`Behind`), starts from a backup (`Restored`) or is replaced (`Empty`). A step that a partition
-//! prevents from finishing leaves a `Rest`, which runs after the heal. A heal also checks the merged documents, decides
-//! about quarantined edits and clears every warning. To *settle* is to wait until the members agree.
+//! A step that a partition prevents from finishing leaves a `Rest`, which runs after the heal. A heal also checks the
+//! merged documents, decides about quarantined edits and clears every warning.
 //!
-//! The *roster* is the expected membership, and the *script* is a shell script of the commands so far. *Intruders* are
-//! processes with a removed key or a closed secret, which must read nothing new. *Followers* are clients that watch the
-//! documents. The background workload skips a host that is *in maintenance*.
+//! The background workload skips a host that is in maintenance.
 
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
-//! Plans the steps of a drill (a recovery rehearsal): the scenario's own actions, and random ones drawn from the seed.
+//! Plans the steps of a drill: the scenario's own actions, and random ones drawn from the seed.
 //!
-//! A step concerns the host `on`, and changes the membership at the member `by`. A drawn step is kept only if the whole
-//! plan stays possible. Upgrades from an earlier release, and the rounds of `rounds.rs`, are added last.
+//! A drawn step is kept only if the whole plan stays possible. Upgrades from an earlier release, and the rounds of
+//! `rounds.rs`, are added last.
 
 use crate::scenario::drill::{self, Kind, Step};
 use crate::scenario::rng::{Purpose, RandomSource, RandomStream};

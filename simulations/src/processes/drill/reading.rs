@@ -1,5 +1,4 @@
-//! The API reads behind the checks of a drill (a recovery rehearsal): a host's documents, conflicts, quarantine and
-//! history.
+//! The API reads behind the checks of a drill: a host's documents, conflicts, quarantine and history.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

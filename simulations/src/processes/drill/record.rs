@@ -1,5 +1,4 @@
-//! Converts the observations of a drill (a recovery rehearsal) into an ordinary run record, so that the usual reports
-//! apply.
+//! Converts the observations of a drill into an ordinary run record, so that the usual reports apply.
 //!
 //! The operator's actions are listed after the faults.
 

@@ -1,8 +1,6 @@
-//! Checks property 38 in a drill (a recovery rehearsal): every warning can be cleared as documented.
+//! Checks property 38 in a drill: every warning can be cleared as documented.
 //!
 //! The simulated operator pastes each warning's command, and then takes the step that the manual names.
-//!
-//! The *roster* is the expected membership, and side 0 has all members unless there is a partition.
 
 use starling_api::ExitCode as Exit;
 use starling_api::status::Warning;

@@ -1,17 +1,14 @@
-//! Generates random rounds of writes and partitions for a drill (a recovery rehearsal).
+//! Generates random rounds of writes and partitions for a drill.
 //!
 //! A round writes with all hosts connected, isolates some, writes on both sides, and heals. It keeps to one document
 //! and a few commands, so that they meet in ways that an even mix would rarely produce.
 //!
-//! Those commands are its *mix*. A *hub* is a host that is not behind NAT. In a *long* round, the partition lasts until
-//! the main side has pruned (`Outlast`), so that the isolated side's edits become overdue. A round is *mixed* while one
-//! host still runs the earlier release. It has only writes and a short partition, because that release's procedures are
-//! not under test. `Rules` tracks the plan so far, and rejects steps that are impossible.
+//! Those commands are its *mix*. In a *long* round, the partition lasts until the main side has pruned (`Outlast`), so
+//! that the isolated side's edits become overdue. A round is *mixed* while one host still runs the earlier release. It
+//! has only writes and a short partition, because that release's procedures are not under test. `Rules` tracks the plan
+//! so far, and rejects steps that are impossible.
 //!
-//! A step concerns the host `on`, and changes the membership at the member `by`. `with` is a second host to isolate or
-//! wipe, or for `Expire` a host that must not become a keeper. An isolated host keeps running (`Apart`), restarts
-//! (`Behind`), starts from a backup (`Restored`) or is replaced (`Empty`), and an `Arrival` is its first command at the
-//! heal. Repeating an element in a list makes it more likely to be drawn.
+//! Repeating an element in a list makes it more likely to be drawn.
 
 use super::plan::Upgrade;
 use crate::scenario::drill::Kind::{

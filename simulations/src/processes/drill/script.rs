@@ -1,5 +1,4 @@
-//! Records the commands of a drill (a recovery rehearsal) as a shell script, which reproduces a failure on loopback
-//! without the simulator.
+//! Records the commands of a drill as a shell script, which reproduces a failure on loopback without the simulator.
 
 use starling_api::command::quote;
 use std::collections::BTreeSet;

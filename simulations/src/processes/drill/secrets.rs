@@ -1,8 +1,4 @@
-//! Tracks the spaces of a drill (a recovery rehearsal), their admin key, and the bootstrap secrets with which hosts
-//! join.
-//!
-//! Every host is in the shared space. With `sites = true`, each host behind NAT (a *site*) also has its own space with
-//! the hubs.
+//! Tracks the spaces of a drill, their admin key, and the bootstrap secrets with which hosts join.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Shrinks a failing drill (a recovery rehearsal): searches for fewer steps that violate the same property.
+//! Shrinks a failing drill: searches for fewer steps that violate the same property.
 //!
 //! Each trial takes real time, so the search tries the likeliest reductions first and has a limit on trials.
 

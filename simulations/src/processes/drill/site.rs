@@ -1,5 +1,4 @@
-//! The test environment of a drill (a recovery rehearsal): sets up the hosts, manages their files and runs `starling`
-//! commands on them.
+//! The test environment of a drill: sets up the hosts, manages their files and runs `starling` commands on them.
 //!
 //! All of it is also recorded in the script that reproduces the drill. `Site` is the whole environment, whereas the
 //! option `sites` gives hosts behind NAT their own spaces.

@@ -1,9 +1,8 @@
-//! The background tasks of a drill (a recovery rehearsal): play the scheduled writes and network faults, and poll what
-//! every process shows.
+//! The background tasks of a drill: play the scheduled writes and network faults, and poll what every process shows.
 //!
-//! Each write's value contains its number, as in `w12-abc`. A poll reduces a process's documents and conflicts to the
-//! set of those numbers, its *view*, which the drill's `Ledger` records and checks. A write is *acknowledged* once its
-//! node replies, and *confirmed* once a second node has it.
+//! Each write's value contains its number, as in `w12-abc`. A poll reduces a process's documents and conflicts to its
+//! view, which the drill's `Ledger` records and checks. The drill counts a write as confirmed once a second node has
+//! it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

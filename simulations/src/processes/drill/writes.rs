@@ -1,9 +1,7 @@
-//! Runs the CLI commands for one write step of a drill (a recovery rehearsal), and returns the equivalent edits for the
-//! reference model.
+//! Runs the CLI commands for one write step of a drill, and returns the equivalent edits for the reference model.
 //!
-//! The model describes a document as *atoms* (strings, list elements, words and counter amounts) in five *places*
-//! (fields). A *token* is an atom with a unique number. A later undo finds a write by its change's hash, or by the ID
-//! of its *unit*: the writes of one bulk command, such as `batch` or `import`. The caller checks the result.
+//! A *token* is an atom with a unique number. A later undo finds a write by its change's hash, or by the ID of its
+//! *unit*: the writes of one bulk command, such as `batch` or `import`. The caller checks the result.
 
 use serde_json::{Value, json};
 

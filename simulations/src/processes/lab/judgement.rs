@@ -2,8 +2,8 @@
 //! data.
 //!
 //! Two parties write in a lab: the user's command (`starling lab run FILE -- COMMAND`), and `Application`, whose tasks
-//! make the scenario's writes and watch the nodes. The *journal* records what those tasks wrote and saw, and evaluates
-//! the assertions. *Coverage* sets the faults and writes that took place beside those that the scenario declares.
+//! make the scenario's writes and watch the nodes. The journal records what those tasks wrote and saw, and evaluates
+//! the assertions.
 
 use jiff::Timestamp;
 use starling_api::ClientError;
@@ -69,7 +69,7 @@ pub(super) async fn judge(
         .into_iter()
         .map(|node| NodeRecord { name: node.name, group: node.group.name.clone(), ..NodeRecord::default() })
         .collect();
-    // A fault has *fired* if it stopped a process or affected traffic. The schedule has recorded the first kind, and
+    // A fault fires by stopping a process or by affecting traffic. The schedule has recorded the first kind, and
     // the proxies have counted the second.
     lab.schedule.borrow_mut().fired.extend(lab.nodes.borrow().fleet.network().counts().fired.keys());
     let (coverage, undecided) = lab.schedule.borrow_mut().judge(scenario);

@@ -1,7 +1,6 @@
 //! The HTML report's charts with one row per node: the partitions and the heat map of missing writes.
 //!
-//! A *band* is an interval in which a partition was active, and an *island* is a group of nodes that can reach each
-//! other. `lag.missing[node][sample]` counts the writes that a node lacked, and is negative while the node was down.
+//! `lag.missing[node][sample]` counts the writes that a node lacked, and is negative while the node was down.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,5 @@
-//! Applies process, disk, clock and hostile faults to a single node, and reverts them.
+//! Applies process, disk, clock and hostile faults to a single node, and reverts them. A cloned node is called a *twin*
+//! here, which is unrelated to an archive's.
 
 use starling_crdt::replica::WaitReason;
 

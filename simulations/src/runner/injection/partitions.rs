@@ -1,7 +1,6 @@
 //! Applies partition faults in a simulated run: cutting links, flapping, swizzle-clog and staged healing.
 //!
-//! In a swizzle-clog, nodes drop out one by one and return in another order. Each cut is recorded as a `PartitionSpan` for the
-//! report.
+//! Each cut is recorded as a `PartitionSpan` for the report.
 
 use crate::record::{PartitionSpan, Release};
 use crate::runner::run::{Agenda, Run};

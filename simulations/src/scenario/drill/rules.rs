@@ -1,11 +1,7 @@
-//! Decides whether a step of a drill (a recovery rehearsal) is possible after the earlier ones.
+//! Decides whether a step of a drill is possible after the earlier ones.
 //!
 //! For example, a revoked host must be replaced before it acts again. The lint, the random plan and the simulated
 //! operator all apply these rules.
-//!
-//! A step concerns the host `on` and possibly a second one, `with`, and changes the membership at the member `by`. It
-//! *amends* if it changes members, keys or policies. A *hub* is a host that is not behind NAT. With *sites*, every
-//! other host also has its own space with the hubs.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The scenario format's `[[action]]` keys: the operator's steps in a drill (a recovery rehearsal).
+//! The scenario format's `[[action]]` keys: the operator's steps in a drill.
 
 use crate::scenario::shape::{Field, Shape, Variant, may, must};
 

@@ -1,17 +1,15 @@
-//! Checks the documents of a drill (a recovery rehearsal) against the reference model after a partition heals.
+//! Checks the documents of a drill against the reference model after a partition heals.
 //!
 //! It checks them as the nodes merge them, and again after each of the operator's decisions about quarantined edits.
 //! Each quarantined change is matched with the command that made it, and excuses the absence of only that command's
 //! write.
 //!
 //! `apart` is the set of operations that only one side had. An operation is *listed*, or *held*, while its change is in
-//! quarantine. A *rival* is a whole version that lost to a concurrent prune. The main side has *outlasted*
-//! the isolated one if it pruned the document during the partition. Besides the merged value, this checks that no
-//! overdue edit is held needlessly, and that `readmit --force` brings back no erased value.
+//! quarantine. A *rival* is a whole version that lost to a concurrent prune. Besides the merged value, this checks that
+//! no overdue edit is held needlessly, and that `readmit --force` brings back no erased value.
 //!
-//! A `Record` is the model of one document, and its `Key` is (space, name). Its `log` numbers the operations, and its
-//! `versions` are those of the main side (0) and the isolated side (1). `a.beyond(b)` is the operations that only `a`
-//! has seen. `Evidence` is the value and the conflicts that a host shows.
+//! A `Record` is the model of one document: its `log` numbers the operations, and it has a version for each side.
+//! `a.beyond(b)` is the operations that only `a` has seen.
 
 use std::collections::BTreeSet;
 

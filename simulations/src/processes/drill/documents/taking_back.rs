@@ -1,10 +1,6 @@
-//! Runs `undo` and `revert` on the operator's writes in a drill (a recovery rehearsal), and updates the reference
-//! model.
+//! Runs `undo` and `revert` on the operator's writes in a drill, and updates the reference model.
 //!
-//! The reference model predicts the *atoms* (strings, list elements, words and counter amounts) that a document shows
-//! on each *side* of a partition. `Documents` holds it, with one `Record` per document. A command targets a recent
-//! write that its host's side has, by a `Handle`: a change's hash, or the ID of a *unit*, the writes of one bulk
-//! command such as `import`. `Site` runs the command, and `Agreement` knows the host's side and records findings.
+//! A command targets a recent write that its host's side has, by a `Handle`: a change's hash, or a unit's ID.
 //!
 //! A revert must restore the earlier content exactly, and an undo must give the model's result; the caller compares
 //! both. Where the manual leaves an undo's result open, this file checks that it stays within the limits in

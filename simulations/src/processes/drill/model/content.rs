@@ -1,4 +1,4 @@
-//! Document values in the reference model of a drill (a recovery rehearsal), reduced to what its checks compare.
+//! Document values in the reference model of a drill, reduced to what its checks compare.
 //!
 //! A *place* is one of a document's five fields. An *atom* is a string, list element, word or counter amount in it. An
 //! empty value equals an absent one. `order` checks the order of elements.

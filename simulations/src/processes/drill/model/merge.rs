@@ -1,16 +1,14 @@
-//! The merge rules in the reference model of a drill (a recovery rehearsal): checks a document after a partition, by
+//! The merge rules in the reference model of a drill: checks a document after a partition, by
 //! `docs/concepts/merging.md`.
 //!
 //! Each value that nobody knowingly replaced must be shown or listed as a conflict, once. A field that both sides only
 //! added to must match exactly.
 //!
-//! An *item* is one written value in a field. From the two sides' operations, `Bounds` derives the items that must
-//! survive and those that may. A field is *contested* if a conflict may hide a value in it. `Evidence` is what the
-//! nodes show. A missing value violates invariant 25, a replaced or repeated one 29, and a wrong counter 31.
+//! From the two sides' operations, `Bounds` derives the items that must survive and those that may. A field is
+//! *contested* if a conflict may hide a value in it. A missing value violates invariant 25, a replaced or repeated one
+//! 29, and a wrong counter 31.
 //!
-//! A `Place` is a field. An atom with a `number` is unique in the drill, whereas the flag's two values repeat. An
-//! `Observed` operation is one of which only the result is known. A result is *open* if the rules allow several, and
-//! the model then adopts the one that is shown.
+//! An atom with a `number` is unique in the drill, whereas the flag's two values repeat.
 
 use std::collections::BTreeSet;
 

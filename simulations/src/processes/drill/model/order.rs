@@ -1,4 +1,4 @@
-//! Checks that one host's insertions into a list or a text keep their order, in a drill (a recovery rehearsal).
+//! Checks that one host's insertions into a list or a text keep their order, in a drill.
 //!
 //! The drill appends to its list, and prepends to its text.
 

@@ -1,8 +1,7 @@
-//! The rules for overdue edits in the reference model of a drill (a recovery rehearsal), by
-//! `docs/operate/retention.md`.
+//! The rules for overdue edits in the reference model of a drill, by `docs/operate/retention.md`.
 //!
-//! An edit is overdue if it needs pruned or erased history. The rules say which ones must return without an operator,
-//! and what `readmit --force` may overwrite. `apart` is the set of operations that the two sides of a partition made.
+//! The rules say which overdue edits must return without an operator, and what `readmit --force` may overwrite. `apart`
+//! is the set of operations that the two sides of a partition made.
 //!
 //! Two operations *meet* if they may touch the same field. One is *whole* if it may have changed every field: a
 //! creation, a deletion, or an operation of which only the result is known.

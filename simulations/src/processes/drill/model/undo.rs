@@ -1,14 +1,12 @@
-//! The expected result of `starling undo` in the reference model of a drill (a recovery rehearsal).
+//! The expected result of `starling undo` in the reference model of a drill.
 //!
 //! It follows `docs/operate/inspecting.md`.
 //!
 //! `target` is the number of the operation to undo. Where the result is defined, `undo` records the inverse operation:
-//! it subtracts an increment, removes an insertion, or restores the *places* (fields) that no later write replaced.
-//! Otherwise the result is *open*, and `undo_fault` checks only that the undo changed nothing that it could not have.
+//! it subtracts an increment, removes an insertion, or restores the places that no later write replaced. Otherwise the
+//! result is open, and `undo_fault` checks only that the undo changed nothing that it could not have.
 //!
-//! `Log` is the list of all operations, and a `Version` holds those that one side has `seen`. An operation adds and
-//! removes *items*, each an atom in a place, and its `past` is the operations that its node had. An `Observed`
-//! operation is one of which only the result is known.
+//! An operation's `past` is the operations that its node had.
 
 use super::{Atom, Content, Effect, Item, Log, Operation, Place, Version};
 

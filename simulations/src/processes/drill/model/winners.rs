@@ -1,4 +1,4 @@
-//! Checks that the later of two sides' values of a field is shown, in a drill (a recovery rehearsal).
+//! Checks that the later of two sides' values of a field is shown, in a drill.
 //!
 //! A drill runs one command at a time on one machine, so the operation with the higher number is the later. An undo is
 //! a new write. An operation is *stamped* if the level of its space had risen when it was made.
