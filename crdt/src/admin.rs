@@ -1,16 +1,11 @@
-//! Plans administrative operations, such as grants, member removals, key rotations and erasures. It also reports *late*
-//! changes: those that a removal did not accept.
+//! Plans administrative operations, such as grants, member removals, key rotations and erasures. It also reports late
+//! changes.
 //!
 //! A revocation or key rotation carries a frontier, which lists the old key's changes that stay valid. The planner
 //! computes it from the changes that are visible in the store.
 //!
 //! This module only reads a snapshot of the store, so it can run alongside the replica on a space of any size. A
 //! [`Plan`] takes effect when its drafts are signed and submitted.
-//!
-//! A *draft* is an unsigned statement. A frontier is stored as a chain of statements, its *parts*. Parts also carry
-//! *markers*: entries that accept no change and record something else, such as a dismissal or a write-off. A key's
-//! *lineage* is the key and those from which it inherited rights by rotation. A *void* statement is an unauthorised
-//! one.
 
 mod first_seen;
 mod frontier;
@@ -159,8 +154,7 @@ impl<'a> Planner<'a> {
         &self.charter
     }
 
-    /// Plans the dismissal of *incidents*, the reports of hidden work or reversed decisions: on every node if the
-    /// issuer is an admin, and otherwise on its own.
+    /// Plans the dismissal of incidents: on every node if the issuer is an admin, and otherwise on its own.
     ///
     /// # Errors
     /// [`PlanError::NotAdmin`] if the issuer is not a member.
@@ -173,8 +167,8 @@ impl<'a> Planner<'a> {
         Ok(Plan { drafts: drafts.finish(), ..Plan::default() })
     }
 
-    /// Plans a *write-off*, which declares that absent members are gone. It lapses if a member is heard from again.
-    /// With `is_forced`, they are also left out of the warnings about versions and clocks.
+    /// Plans a write-off of absent members. With `is_forced`, they are also left out of the warnings about versions and
+    /// clocks.
     ///
     /// # Errors
     /// [`PlanError::NotAdmin`], or an error of the store.

@@ -9,13 +9,13 @@
 //!
 //! - *Waiting*: a statement that it cites has not arrived, or is of an unknown kind.
 //! - *Void*: its closure does not authorise it. It is excluded from fingerprints and never forwarded.
-//! - *In effect*: it is authorised, permanently. It *stands* unless a concurrent removal *strikes* (cancels) it.
+//! - *In effect*: it is authorised, permanently.
 //!
-//! The `authority` module evaluates removals and defines *title*. The full rules are in
+//! The `authority` module evaluates removals, which can strike a statement that is in effect. The full rules are in
 //! `docs/internals/charter-rules.md`.
 //!
-//! No rule depends on a clock. An invite's expiry is checked once, by the *witness*: the member that approves a join
-//! and issues its statement. A [`VerifiedStatement`] always has valid signatures. All collections are bounded.
+//! No rule depends on a clock. An invite's expiry is checked once, by the witness of the join. A [`VerifiedStatement`]
+//! always has valid signatures. All collections are bounded.
 
 mod amendment;
 mod authority;
@@ -128,10 +128,6 @@ pub struct MissingTips {
 }
 
 /// The charter of one space as this node knows it.
-///
-/// A statement's *position* is its index in the order in which statements took effect on this node. Its *rank* is a
-/// sort key for a causal order that is the same on every node. *Frontier parts* are the statements that list the
-/// changes which a removal accepts or an erasure drops.
 #[derive(Debug, Clone)]
 pub struct Charter {
     genesis: Genesis,
@@ -144,8 +140,7 @@ pub struct Charter {
     retention: SharedMap<(u32, StatementId), usize>,
     /// The same for the policies alone.
     policies: BTreeMap<(u32, StatementId), usize>,
-    /// The positions of the frontier parts that hold *markers*: entries with sequence number 0, which accept no change
-    /// and record something else, such as a dismissed warning.
+    /// The positions of the frontier parts that hold markers.
     markers: Vec<usize>,
     /// The positions of the grants and joins by each issuer. A join also counts for the issuer of its invite.
     admissions: SharedMap<AuthorKey, SharedVec<usize>>,

@@ -4,11 +4,15 @@
 //! their order and batching. No change, even a malicious one, can panic, overflow the stack or leave a document half
 //! updated. An edit produces either one automerge change within all protocol limits, or none.
 //!
-//! A change is a list of *operations*, each of which sets, inserts, deletes or increments one value. An operation's ID
-//! is a counter and an actor, and its *predecessors* are the operations whose values it replaces, deletes or
-//! increments. Maps, lists and texts are *objects*, identified by the operation that created them. A change's *causal
-//! past* is everything that it depends on, directly or indirectly. A *trimmed* document was restored from a snapshot
-//! and lacks some old changes; `snapshot` defines the related terms.
+//! The submodules share these terms:
+//!
+//! - An *operation* sets, inserts, deletes or increments one value. Its ID is its operation counter and its actor.
+//! - An *object* is a map, list or text, identified by the operation that created it.
+//! - A *place* is one field of a map, or one element of a list or text. An element is identified by its object and the
+//!   operation that inserted it.
+//! - An operation's *predecessors* are the operations at its place whose values it replaces, deletes or increments.
+//! - A value is *live* until an operation replaces or deletes it. Concurrent writes leave several at one place.
+//! - A change *has seen* itself and its ancestors. Two changes are concurrent if neither has seen the other.
 //!
 //! Signatures, write permissions, the choice of changes to build from (`view`), and when to build or evict a document
 //! are handled elsewhere. Automerge's isolated transactions are never used, because they write under a different actor.

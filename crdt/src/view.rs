@@ -2,12 +2,10 @@
 //!
 //! To *build* a document is to apply its changes to Automerge. A document depends only on its view, not on the order in
 //! which changes arrived. It is built on demand, in batches, with at most one build at a time. A change that cannot be
-//! applied (a `Poison`) is excluded with its descendants and reported, so that the replica quarantines it.
+//! applied (a `RejectedChange`) is excluded with its descendants and reported, so that the replica quarantines it.
 //!
 //! The replica thread edits documents through a `WriterView`, and other threads read them through a `Reader`. Both use
-//! `BuiltView`. A long history is built from a *snapshot*, which omits (*trims*) the changes that can no longer affect
-//! the document; see `document::snapshot`. The *live size* is that of the snapshot plus the later changes. `history`
-//! defines *admitted*, *shown*, *tip* and *chunk*.
+//! `BuiltView`. A long history is built from a snapshot; see `document::snapshot`.
 //!
 //! This module excludes a change only if building fails on it. `document` validates changes, and the replica excludes
 //! them for removals and forks.

@@ -1,11 +1,6 @@
 //! Computes which of a removed key's changes stay valid.
 //!
-//! A removal (a revocation or key rotation) lists them in its *frontier*: the last accepted change of each actor in
-//! each document. This module builds the frontier of a new removal, and finds the *late* changes beyond those of
-//! existing ones.
-//!
-//! An actor's *warrant* is the set of titles under which it writes. Its *cutoff* in a document is the last of its
-//! changes that the removals accept. A revocation *pins* the changes in its frontier: a fork does not exclude them.
+//! It builds the frontier of a new removal, and finds the late changes beyond the frontiers of existing ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,9 +2,7 @@
 //! by a former keeper valid. Planning only reads the store: the statements take effect once they are signed and
 //! submitted.
 //!
-//! An erasure lists its changes in a *frontier*: each actor's last change (its *tip*) in each document. The frontier is
-//! a chain of statements, its *parts*, that precedes the erasure. A *draft* is an unsigned statement, and a change is
-//! *shown* unless it is in quarantine.
+//! An erasure lists its changes in a chain of frontier parts that precedes it.
 
 mod rewrites;
 

@@ -3,7 +3,7 @@
 //! Constants marked **P** decide what is admitted into history, so every node must use the same value: they are never
 //! configurable. The others bound one node's own memory, queues and work.
 //!
-//! `charter::authority` defines *title* and *struck*. A *reader* is a `view::Reader`, not the role.
+//! A reader here is a `view::Reader`, not the role.
 
 /// **P** Longest document name, in bytes.
 pub const DOCUMENT_NAME_BYTES_MAX: usize = 512;

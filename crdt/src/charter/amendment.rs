@@ -2,8 +2,8 @@
 //! frontiers.
 //!
 //! A removal *accepts* the removed key's work so far, which stays valid. It accepts exactly the statements in its
-//! causal past. The document changes that it accepts are its *frontier*, listed in a chain of [`FrontierPart`]
-//! statements. The removal cites that chain, so no node applies a removal before it has the whole list.
+//! causal past, and the document changes up to its frontier. That is listed in a chain of [`FrontierPart`] statements,
+//! its *parts*. The removal cites that chain, so no node applies a removal before it has the whole list.
 
 use minicbor::{Decode, Decoder, Encode};
 

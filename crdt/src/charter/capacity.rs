@@ -7,9 +7,6 @@
 //! A removal also needs every statement that it cites, and nodes can fill up with different statements. A full node
 //! therefore records the missing ancestors of an admin's waiting removal, and admits exactly those IDs when a sync
 //! sends them again.
-//!
-//! A statement is *waiting* while one that it cites is missing. *Frontier parts* are the statements that list the
-//! changes which a removal accepts. An *offline key* has rights but runs no node.
 
 use std::collections::BTreeSet;
 
@@ -29,8 +26,8 @@ pub(super) const ACCEPTED_PERCENT: usize = 100 * ADMIN_FACTOR / 2;
 /// Multiple of the ordinary bounds that the past of founders' removals may reach. It fits both this node's charter and
 /// the founder's, even if admins have filled both.
 const FOUNDER_FACTOR: usize = 8;
-/// Number of IDs at which a [`MissingAncestors`] is cleared. The limit is needed because an admin can cite statements that do not
-/// exist.
+/// Number of IDs at which a [`MissingAncestors`] is cleared. The limit is needed because an admin can cite statements
+/// that do not exist.
 const PAST_IDS_MAX: usize = 4 * STATEMENTS_MAX;
 
 /// The missing dependencies of waiting removals. Founders have a separate set, so that other admins cannot displace it.

@@ -1,7 +1,7 @@
 //! Charter support for short-lived hosts, which keeps it usable when thousands have joined.
 //!
-//! Such hosts join with a *bootstrap secret*, a ticket that lets its holder approve its own join. An admin can mark a
-//! secret as *ephemeral*. That changes no right: it only lets nodes stop waiting for its hosts.
+//! Such hosts join with a [bootstrap secret](super::offline). An admin can mark a secret as *ephemeral*, which makes its
+//! hosts ephemeral members. That changes no right: it only lets nodes stop waiting for them after a set time of absence.
 //!
 //! Closing a secret revokes its key. That revocation can list hosts whose joins end with it, so that any number of them
 //! take one removal. Their keys are not revoked, and can join with another secret.

@@ -1,10 +1,9 @@
 //! The dependency graph of a charter's statements, which answers queries about their causal past.
 //!
-//! It holds the statements *in effect* (authorised), and tracks the *waiting* ones (a dependency is missing) and the
-//! *void* ones (unauthorised). A statement's *closure* is everything that it cites, transitively.
+//! It holds the statements in effect, and tracks the waiting and the void ones.
 //!
-//! A position is an index in the order in which statements took effect on this node. Positions differ between nodes, so
-//! results may depend only on closures and IDs.
+//! A statement's *position* is its index in the order in which statements took effect on this node. Positions differ
+//! between nodes, so results may depend only on closures and IDs.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

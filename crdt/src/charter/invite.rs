@@ -1,6 +1,6 @@
 //! Joining a space by invite: join requests, their validation and the use count of each invite.
 //!
-//! The *witness* is the member that checks a request and issues the join statement.
+//! The *witness* is the member that approves a join: it checks the request and issues the statement.
 
 use std::collections::BTreeSet;
 

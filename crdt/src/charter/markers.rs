@@ -1,19 +1,19 @@
 //! Markers: extra records in a charter, encoded so that older members replicate them without understanding them.
 //!
-//! A removal lists the changes that it accepts in *frontier parts*. A part that no removal names has no effect, and
-//! every release since 0.2.0 replicates it. A marker is an entry of such a part with sequence number 0, which accepts
-//! no change. These features use one instead of a new kind of statement, on which older members would stall:
+//! A frontier part that no removal names has no effect, and every release since 0.2.0 replicates it. A *marker* is an
+//! entry of a frontier part with sequence number 0, which accepts no change. These features use one instead of a new
+//! kind of statement, on which older members would stall:
 //!
 //! - An *anchor* only cites. A chain of anchors lets a removal accept more tips than one statement can cite.
 //! - A *dismissal* lists the IDs of incidents that an operator has reviewed.
-//! - A *write-off* dismisses the absence of one member.
+//! - A *write-off* is an admin's statement that an absent member is not expected back. It lapses if the member is heard
+//!   from again.
 //! - One before a revocation says that it is meant for all of its issuer's spaces.
 //! - One makes a bootstrap secret [ephemeral](super::ephemeral).
 //! - One raises the space's [minimum release](super::release_min).
 //! - One at the end of a removal's own frontier describes what its issuer had pruned.
 //!
-//! An *incident* is hidden work or a reversed decision. A *bootstrap secret* is a ticket whose holder approves its own
-//! join. If it is *ephemeral*, nodes stop waiting for its hosts after a set time of absence.
+//! An *incident* is work that is hidden, or a decision that was reversed. It is reported until it is repaired or dismissed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -208,8 +208,8 @@ impl Charter {
         self.authority.removals().filter(|at| self.authority.stands(*at)).filter_map(read).collect()
     }
 
-    /// Returns true if another space's revocation applies here: its issuer is an admin, and the member was not granted since.
-    /// It never applies to an admin, who may be the more senior here.
+    /// Returns true if another space's revocation applies here: its issuer is an admin, and the member was not granted
+    /// since. It never applies to an admin, who may be the more senior here.
     pub(crate) fn is_subject_to(&self, revocation: &Revocation) -> bool {
         let mut admins = self.admins().flat_map(|key| self.lineage(key));
         let mut later = self
@@ -239,7 +239,8 @@ mod tests {
         assert_eq!(crate::base::codec::encode(&Accepted::ended_join(AuthorKey([7; 32]))), bytes);
     }
 
-    /// The values follow `docs/internals/protocol.md`. A difference is a protocol change: stored markers would lose their effect.
+    /// The values follow `docs/internals/protocol.md`. A difference is a protocol change: stored markers would lose
+    /// their effect.
     #[test]
     fn the_bytes_of_markers_are_fixed() {
         let member = AuthorKey([7; 32]);

@@ -1,9 +1,8 @@
 //! Membership queries on a charter: a space's current and former members, their names and rights, and how each was
-//! admitted. A *title* is one source of a key's rights, and a *succession* (key rotation) passes it to a new key.
+//! admitted.
 //!
 //! A title's `chain` lists the keys that have held it, so `chain[0].link` is the index of the original grant or join,
-//! or `None` for a founder. A key's *given* titles are all that it ever had, and its *live* ones are those still in
-//! force.
+//! or `None` for a founder. A key's *given* titles are all that it ever had, whether live or not.
 
 use super::authority::TitleId;
 use super::{Charter, Label, Right, StatementBody, covers};

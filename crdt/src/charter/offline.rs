@@ -3,14 +3,8 @@
 //! A *bootstrap secret* is a ticket whose invite key is itself a member, so a host that holds it can witness its own
 //! join.
 //!
-//! A *ticket* is the text with which a node joins. It holds the private half of an invite's *invite key*, which signs
-//! the join request. The *witness* is the member that approves the join. A *title* is one source of a key's rights,
-//! such as a grant, and its *links* are the statements that gave it and passed it on. A grant *stands* unless it is
-//! *struck*: cancelled by a concurrent removal of its issuer's right. A *mark* here is the grant that declares a key
-//! offline.
-//!
-//! Nodes should not dial offline keys, wait for them or report them as away. Marking a key as offline changes no right,
-//! except that a bootstrap secret's key cannot be rotated.
+//! Nodes should not dial offline keys, wait for them or report them as away. A grant marks a key as offline. That
+//! changes no right, except that a bootstrap secret's key cannot be rotated.
 
 use super::authority::TitleId;
 use super::{Charter, Grant, Member, Role, StatementBody, VerifiedStatement};

@@ -1,8 +1,7 @@
 //! The charter statements that control the pruning and erasure of history, and queries for those in force.
 //!
 //! The policy says how long history is kept and which members, the *keepers*, may prune it. An *erasure* drops the
-//! whole history of some documents. An *acceptance* keeps a *baseline*, a keeper's signed record of what it pruned,
-//! valid after its signer is removed.
+//! whole history of some documents. An *acceptance* keeps a baseline valid after its signer is removed.
 //!
 //! Limits marked **P** are part of the protocol, so every node must use the same values.
 

@@ -1,12 +1,10 @@
 //! Queries about the effect of removals: which keys are removed, and which of their changes stay valid.
 //!
-//! A *title* is one source of a key's rights, such as a grant. A statement *stands* unless a concurrent removal
-//! *strikes* (cancels) it. An incarnation's *warrant* is the titles under which it writes, and a *cutoff* is the last
-//! of its changes to a document that removals accept.
+//! An incarnation's *warrant* is the titles under which it writes, and a *cutoff* is the last of its changes to a
+//! document that removals accept.
 //!
 //! `Authority::carry` computes a cutoff from titles, the removals that the incarnation cites, and the sequence number
-//! that each removal accepts. It returns the last valid sequence number and the removal that sets it, if any. A
-//! statement is identified by its index, usually named `at`, and a frontier is a chain of statements, its *parts*.
+//! that each removal accepts. It returns the last valid sequence number and the removal that sets it, if any.
 
 use std::collections::BTreeSet;
 

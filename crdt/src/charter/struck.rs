@@ -1,5 +1,5 @@
-//! Finds the memberships and removals that a concurrent removal has *struck* (cancelled), so that the node can warn of
-//! them. It lists only those whose loss still matters: a right that is gone, or a removal that is undone.
+//! Finds the memberships and removals that a concurrent removal has struck, so that the node can warn of them. It lists
+//! only those whose loss still matters: a right that is gone, or a removal that is undone.
 
 use super::{Charter, InviteState, StatementBody, covers};
 use crate::base::id::{AuthorKey, StatementId};

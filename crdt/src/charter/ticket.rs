@@ -1,4 +1,6 @@
 //! Tickets: one line of text that lets a node find a space and join it.
+//!
+//! A ticket holds the private half of its invite's *invite key*, which signs the join request.
 
 mod pasted;
 

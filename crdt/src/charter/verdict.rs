@@ -1,10 +1,8 @@
 //! Authorisation of a charter statement: decides whether its issuer had the right to make it.
 //!
-//! The verdict depends only on the statement's *closure* (its causal past), so it is permanent and the same on every
-//! node. An unauthorised statement is *void*.
+//! The verdict depends only on the statement's closure, so it is permanent and the same on every node.
 //!
-//! A statement's *support* is the set of titles that authorise it. `Act::Record` stands for a statement that changes no
-//! right, such as a *frontier part*: one page of the list of changes that a removal accepts.
+//! `Act::Record` stands for a statement that changes no right, such as a frontier part.
 
 use super::authority::{Act, Authorised, TitleId};
 use super::graph::Closure;

@@ -1,7 +1,7 @@
 //! Annotations: metadata in a change's message that says why it was made, for history and undo.
 //!
-//! They hold the user's message, the *unit* (the ID of a bulk write) and the API token's name. An undo also records the
-//! changes that it reverses and the locations that it leaves alone.
+//! They hold the user's message, the unit and the API token's name. An undo also records the changes that it reverses
+//! and the locations that it leaves alone.
 //!
 //! ```text
 //! > spring prices
@@ -12,9 +12,8 @@
 //! releases ignore. A deletion's message is fixed apart from a serial number, so its annotation is in a *carrier*: an
 //! empty change directly before it, with the word `rm`. See `docs/internals/decisions/0076-undo.md`.
 //!
-//! The *merge tag* is the message's last line. Its first word, such as `~set`, is the *intent*, which says how the
-//! change merges with equal concurrent ones. Here `c` starts the stamp, `u` the unit, `t` the token, `s` the skipped
-//! pointer and `z` a range of undone changes. A *serial number* counts an actor's writes across documents, for the ledger.
+//! In the example, `~set` is the intent. Then `c` starts the stamp, `u` the unit, `t` the token, `s` the skipped
+//! pointer and `z` a range of undone changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

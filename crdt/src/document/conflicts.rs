@@ -9,9 +9,8 @@
 //! A hidden value that equals the visible one is *dormant*: it is not listed, but would be once the visible value
 //! changed. So a write settles the dormant conflicts that it could wake.
 //!
-//! To *settle* a conflict is to mark it as resolved by a *settlement*, a note in a change's message. An edit is *lost*
-//! if the value that it changed was concurrently removed or replaced. Concurrently created maps can merge into one, so
-//! a field has a *place* in each of them. Its *live* values are those that no operation has replaced or deleted.
+//! An edit is *lost* if the value that it changed was concurrently removed or replaced. Concurrently created maps can
+//! merge into one, so a field has a place in each of them.
 
 mod deletion;
 mod exchange;

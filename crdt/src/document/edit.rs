@@ -183,8 +183,9 @@ pub struct LocalChange {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Edited {
     /// The new changes, in causal order. Empty if nothing changed. Otherwise there is one change, preceded by merge
-    /// changes if the document had too many heads, by changes that keep a deleted document's values out of this one, by the carrier of a deletion's [`super::Annotation`], and by the change
-    /// that clears a deleted document for an increment.
+    /// changes if the document had too many heads, by changes that keep a deleted document's values out of this one, by
+    /// the carrier of a deletion's [`super::Annotation`], and by the change that clears a deleted document for an
+    /// increment.
     pub changes: Vec<LocalChange>,
     /// True if an increment created its counter.
     pub created: bool,
@@ -409,8 +410,7 @@ impl Document {
                 written => written.inspect_err(|_| self.roll_back(&hashes(&changes)))?,
             }
         }
-        // A deletion has a fixed message, so metadata such as the user's message goes into a *carrier*: an empty change
-        // directly before it.
+        // A deletion has a fixed message, so metadata such as the user's message goes into a carrier.
         if matches!(edit, Edit::Remove) && !is_deleted {
             let carrier = carrier(commit, &self.index, self.capacity);
             changes.extend(carrier.and_then(|carrier| self.add_built(&carrier).ok()));

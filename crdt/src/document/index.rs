@@ -1,21 +1,13 @@
 //! Index of a document's history: the change graph, and the object, key and effect of every operation.
 //!
-//! `validate` checks new changes against the index, and `merge` reads it. The values themselves are in automerge. These
-//! terms are used throughout `document`:
-//!
-//! - An *object* is a map, list or text.
-//! - An *operation* writes, deletes or increments one value. Its ID is a Lamport *counter* and an actor.
-//! - A *place* is one field of a map, or one element of a list or text.
-//! - An operation's *predecessors* are the values at its place that it replaces, deletes or increments.
-//! - A change *has seen* itself and its ancestors in the graph. Its vector clock *covers* exactly those changes. Two
-//!   changes are concurrent if neither has seen the other.
+//! `validate` checks new changes against the index, and `merge` reads it. The values themselves are in automerge. A
+//! change's vector clock covers exactly the changes that it has seen.
 //!
 //! Changes and operations are numbered in the order in which they were added. That order is causal, but differs between
 //! nodes. The index takes 32 bytes per operation. Rolling back a partly added change leaves only its actor's entry
 //! behind.
 //!
-//! An index that was restored from a snapshot has a `base`, and lacks the changes that the snapshot dropped. An actor
-//! is *retired* if all its changes were dropped; only its last sequence number and hash remain.
+//! An index that was restored from a snapshot has a `base`, and lacks the changes that the snapshot dropped.
 
 mod adding;
 mod clocks;

@@ -1,9 +1,8 @@
 //! The merge rules, which decide the visible result of concurrent writes.
 //!
-//! A value is *live* if automerge still holds it, because no operation has replaced or deleted it. These rules decide
-//! which live values are visible. A write is *declarative* if it states the wanted value, as `put` does, and is marked
-//! so by its change's tag. Equal values that concurrent declarative writes put at one place are *copies*. Copies are
-//! shown once, and a later edit or removal of one applies to all:
+//! These rules decide which live values are visible. A change's tag says whether its write is declarative. Equal values
+//! that concurrent declarative writes put at one place, or insert at one position, are *copies*. Copies are shown once,
+//! and a later edit or removal of one applies to all:
 //!
 //! ```text
 //! start          [1]
@@ -16,9 +15,9 @@
 //! the visible positions to automerge's. `disputes` finds the lines and elements on which writers disagree. `dead` keeps
 //! the values of a deleted document out of a new one.
 //!
-//! A *place* is a map field, or an element of a list or text. A change *has seen* itself and its ancestors. A `Scope`
-//! is the history visible to one read or edit. Every result is a function of the set of changes. See
-//! `docs/internals/decisions/0060-merge-rules.md` for the design.
+//! Concurrent versions are compared in pairs, the *sides*. They are numbered 0 and 1, so `1 - side` is the other one.
+//!
+//! Every result is a function of the set of changes. See `docs/internals/decisions/0060-merge-rules.md` for the design.
 
 mod dead;
 mod disputes;

@@ -1,8 +1,7 @@
 //! Edit IDs, which let an edit count once although several nodes reapply or undo it independently.
 //!
-//! An ordinary change's *edit ID* is the start of its hash. A *re-issue*, a change that writes an earlier edit again,
-//! takes the ID of its original. An undo derives one from the change that it reverses. Both record the ID in their
-//! message, as their *origin*.
+//! An ordinary change's *edit ID* is the start of its hash. A re-issue takes the ID of its original. An undo derives
+//! one from the change that it reverses. Both record the ID in their message, as their *origin*.
 
 use std::fmt;
 

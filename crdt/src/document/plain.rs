@@ -197,8 +197,7 @@ impl PlainDocument {
             return None;
         }
         let mut changes = Vec::new();
-        // A deletion has a fixed message, so metadata such as the user's message goes into a *carrier*: an empty change
-        // directly before it.
+        // A deletion has a fixed message, so metadata such as the user's message goes into a carrier.
         if matches!(edit, Edit::Remove)
             && let Some(carrier) = edit::carrier(commit, &self.index, self.capacity)
         {

@@ -1,14 +1,11 @@
 //! Document reads: whole values and paths, at the current or earlier heads.
 //!
-//! A *place* is a map field or list element. Its *live* values are those that no operation has overwritten or deleted;
-//! concurrent writes leave several. Automerge supplies the live values, and the rules in `merge` decide which are
-//! visible. Those rules can show several concurrently created objects as one, so most functions here take a slice of
-//! object IDs, winner first. Recursion is bounded by the validator's depth limit.
+//! Automerge supplies the live values of a place, and the rules in `merge` decide which are visible. Those rules can
+//! show several concurrently created objects as one, so most functions here take a slice of object IDs, winner first.
+//! Recursion is bounded by the validator's depth limit.
 //!
-//! Equal concurrent insertions into a list or text are *copies*, which are shown as one element. A sequence that may
-//! have copies has a *layout*, which gives each visible element's *spots*: the object and position of each live copy.
-//! Without a layout there is only one object, and automerge's positions are the visible ones. A `Scope` is the history
-//! of the version being read. A *trimmed* document was restored from a snapshot.
+//! A sequence that may have copies has a layout (see `merge::layout`). Without a layout there is only one object, and
+//! automerge's positions are the visible ones.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

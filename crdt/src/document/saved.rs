@@ -1,17 +1,14 @@
 //! Saved edits: what a change did, in a form that can be reapplied without its history, like a patch in a rebase.
 //!
-//! They serve fork recovery, undo and *overdue* edits (those that need pruned or erased history). `record` makes one
-//! from a change. `locate` finds its targets in another version of the document, and decides whether it can be written
-//! there. `write` makes the change.
+//! They serve fork recovery, undo and overdue edits. `record` makes one from a change. `locate` finds its targets in
+//! another version of the document, and decides whether it can be written there. `write` makes the change.
 //!
 //! A saved edit holds the values that its author wrote, and only digests of those that it replaced. It *clashes* where
 //! it meets a write that its author had not seen, unless the merge rules would keep both. See
 //! `docs/internals/decisions/0086-saved-edits.md`.
 //!
-//! A *re-issue* is a change that writes a saved edit again. It keeps the original's edit ID, which is the start of the
-//! original's hash. A *place* is a map field or list element, and a `Span` identifies adjacent elements across
-//! versions. The *intent* says how the edit merges: a *declarative* edit (`Intent::Set`) states the wanted value and
-//! counts once beside an equal one, while an *explicit* insertion always counts. A *unit* is the ID of a bulk write.
+//! A re-issue of a saved edit keeps the original's edit ID. A `Span` identifies adjacent elements across versions, and
+//! an object's *maker* is the edit or operation that created it.
 
 mod describe;
 mod elements;

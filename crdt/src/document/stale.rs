@@ -1,10 +1,10 @@
-//! Handles a put with a stale *base*: the document has changed since the version that the client read.
+//! Handles a put with a stale base: the document has changed since the version that the client read.
 //!
 //! Such a put must give what it would have given on a second node that held the base. If it touches nothing that has
 //! changed since, applying its difference to the current version does that. Otherwise the replica makes the change on
 //! the base, and this module decides whether an ordinary change can stand in for that concurrent one.
 //!
-//! If the concurrent change is kept although it opens no conflict, an empty *merge change* follows it, because several
+//! If the concurrent change is kept although it opens no conflict, an empty merge change follows it, because several
 //! heads after a write mean a conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,8 @@ impl CleanMerge {
         !self.has_conflicts && matches!(&self.put, Edit::Put { value, .. } if value == body)
     }
 
-    /// Makes the merge change for the change `put`. Returns `None` if the document is full, has too many heads or needs a repair.
+    /// Makes the merge change for the change `put`. Returns `None` if the document is full, has too many heads or needs
+    /// a repair.
     pub(crate) fn merge_change(&mut self, put: ChangeHash, commit: Commit<'_>) -> Option<LocalChange> {
         if self.merged.index.heads_count() > MERGED_HEADS_MAX || self.merged.has_deleted_branch() {
             return None;

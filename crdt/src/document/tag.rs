@@ -1,9 +1,12 @@
 //! Merge tags in change messages. A tag records the author's intent, which the operations alone cannot express.
 //!
-//! A tag is the last line of the message: an intent, then any number of settlements, separated by spaces. A
-//! *settlement* records that a user resolved a conflict. For example, `~set d12@0a1b2c3d` marks a declarative write
-//! that also discards the hidden value written by operation 12 of actor `0a1b2c3d`. `annotation` adds other words.
-//! Unknown words are ignored.
+//! A tag is the last line of the message: an intent, then any number of settlements, separated by spaces. The *intent*
+//! says how the change merges with equal concurrent ones. A declarative write counts once beside an equal one, while an
+//! *explicit* operation, such as a splice, always counts.
+//!
+//! A *settlement* records that a user resolved, or settled, a conflict. For example, `~set d12@0a1b2c3d` marks a
+//! declarative write that also discards the hidden value written by operation 12 of actor `0a1b2c3d`. `annotation` adds
+//! other words. Unknown words are ignored.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,14 +1,11 @@
 //! Plans an undo: computes the value that a document has without some of its changes, and the edits that produce it.
 //!
-//! The *effect* of a change is the difference that it makes to the document made of everything that had not seen it,
-//! with the concurrent changes that are not undone.
-//! So undoing a write that won a conflict shows the value that it hid. The effects are
-//! reversed newest first, except where a later change has touched the same field or element. Each inverse is a *saved
-//! edit*, which can be applied without its history.
+//! The *effect* of a change is the difference that it makes to the document made of everything that had not seen it, with
+//! the concurrent changes that are not undone. So undoing a write that won a conflict shows the value that it hid. The
+//! effects are reversed newest first, except where a later change has touched the same place. Each inverse is a saved edit.
 //!
-//! A *run* is a chain of one actor's changes that is reversed in one step. A *place* is a field or element. The
-//! *annotation* is metadata in a change's message. That of an undo records the reversed changes, in a limited number of
-//! sequence ranges, so that they are not undone twice.
+//! A *run* is a chain of one actor's changes that is reversed in one step. An undo's annotation records the reversed
+//! changes, in a limited number of sequence ranges, so that they are not undone twice.
 
 mod kept;
 mod planner;

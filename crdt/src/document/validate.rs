@@ -5,10 +5,6 @@
 //! document, with a loadable file. Each rule has a [`RejectionReason`].
 //!
 //! Stateless rules are in `chunk` and `canonical`, and document size limits are in `capacity`.
-//!
-//! A *trimmed* document was restored from a snapshot (`Index::base`). Its *horizon* is the causal past that every later
-//! change must include. A *retired* actor has no change left in the snapshot, and a *stub* is an operation kept without
-//! its value. An operation's *predecessors* are the values that it replaces, deletes or increments.
 
 use super::apply::RejectionReason;
 use super::digest;

@@ -7,12 +7,6 @@
 //! Values that the client did not change are not touched, so concurrent edits are preserved. A field keeps its object
 //! identity as long as its type is unchanged, and a list element as long as it is the same record (see `record`). The
 //! caller commits.
-//!
-//! A *declarative* write, such as a put, states the wanted value instead of an action. Equal values from concurrent
-//! declarative writes are *copies*, which are shown once (see `merge`).
-//!
-//! A *spot* is the position of one copy of a list element in automerge. A value's *rivals* are the concurrent values
-//! that it hides. The *merge tag* is a line in the change's message, and its *settlements* mark conflicts as resolved.
 
 mod last_put;
 mod lines;

@@ -1,7 +1,7 @@
 //! A bounded decoder that checks untrusted Automerge change chunks before Automerge sees them.
 //!
 //! A *chunk* is the binary encoding of one change: a header, then its operations as a table with one column per
-//! attribute. Columns are run-length encoded, and a *run* is a row count with the values of those rows.
+//! attribute. Columns are run-length encoded. A [`ChangeChunk`] holds the parsed header.
 //!
 //! The decoder never panics, and its cost depends only on the input length: repeated rows are counted, never iterated,
 //! so a run of a billion operations costs only its few bytes. An accepted chunk is an uncompressed change within all

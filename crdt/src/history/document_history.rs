@@ -1,12 +1,7 @@
 //! The in-memory index of one document's change DAG. It checks whether a new change fits, and tracks heads and totals.
 //!
-//! A change is *admitted* once it is in the index. The *view* is the admitted changes that are not *excluded*
-//! (quarantined). A pruned history starts from a *base*, the snapshot that replaces its first changes.
-//!
-//! An `Outline` is a base's metadata: its heads, its totals and the pruned changes that later ones may depend on. An
-//! actor is *retired* if the base keeps only its last sequence number and hash. A long history evicts its old changes
-//! from memory to the *archive* in the store; otherwise it is *whole*. A *floor* is a prefix of the history that is
-//! entirely in the view, given by its frontier, heads and totals.
+//! A pruned history starts from a base, which an `Outline` describes. A long history keeps only its recent changes in
+//! memory (see `archive`).
 
 mod ancestry;
 mod archive;

@@ -3,8 +3,8 @@
 //! The totals do not depend on arrival order, so a document within the limits on one node is within them on all. The
 //! limits themselves are in `document`.
 //!
-//! A *clock* here is a vector clock, with one entry per actor. Automerge caches clocks for some changes, which costs
-//! memory and time that the changes' bytes do not reflect.
+//! A clock here is a vector clock. Automerge caches clocks for some changes, which costs memory and time that the
+//! changes' bytes do not reflect.
 
 use crate::base::id::ChangeHash;
 use crate::base::limits::CHANGE_DEPENDENCIES_MAX;

@@ -1,4 +1,6 @@
-//! Sync items: a space's contents as one item per (document, actor), which anti-entropy compares.
+//! Sync items: a space's contents in the form that anti-entropy compares.
+//!
+//! An *item* is one entry of a frontier: the sequence number and hash of one actor's last change to one document.
 //!
 //! Items are ordered by a hash of document and actor, so ranges fill evenly whatever the names. An actor that has
 //! stopped writing causes no sync traffic, because its items never differ, but they still use memory.

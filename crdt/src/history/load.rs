@@ -59,8 +59,8 @@ pub fn frontier(
 }
 
 /// Returns a document's admitted changes up to `frontier`, in causal order. `after_seqs` gives each actor's last sequence
-/// number that the caller already has; the result starts after it. `caller_has` returns true for a dependency that the caller
-/// already has.
+/// number that the caller already has; the result starts after it. `caller_has` returns true for a dependency that the
+/// caller already has.
 ///
 /// A reader concurrent with the replica thread may see a change before its dependencies. That change is omitted, and
 /// the next call returns it.
@@ -286,7 +286,7 @@ pub(super) fn load_whole(
     signatures: Signatures,
 ) -> Result<(DocumentHistory, Vec<Pending>), StoreError> {
     let tips = source.frontier()?;
-    // The *outline* of a pruned document's base lists the pruned changes that stored ones may depend on.
+    // The outline of a pruned document's base lists the pruned changes that stored ones may depend on.
     let base = if tips.is_empty() { None } else { source.outline()? };
     let mut history = DocumentHistory::starting_from(base.as_ref());
     let pruned = history.actors().collect();

@@ -1,6 +1,7 @@
-//! The stored summary (*outline*) of a document's *base*, the snapshot that replaces its pruned history.
+//! The stored summary of a document's base, its *outline*.
 //!
-//! It holds enough to admit later changes without reading the base.
+//! It lists the base's blobs, heads and totals, and the pruned changes that later ones may depend on. That is enough to
+//! admit later changes without reading the base.
 
 use std::collections::BTreeMap;
 

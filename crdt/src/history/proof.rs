@@ -3,6 +3,9 @@
 //! An author equivocates by signing two changes with the same actor, document and sequence number. The two signed
 //! deltas and the actor's incarnation prove that on their own. Verification checks all three signatures before it
 //! returns a [`ProvenFork`]. A proof cannot show which change is older or correct.
+//!
+//! An actor's *cut* in a document is the sequence number of its earliest proven fork there. Its changes from the cut on
+//! are quarantined on both branches with their descendants, except those that a revocation has pinned.
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};

@@ -1,7 +1,4 @@
 //! Lookups in one document's stored rows that do not load its history: its record, its frontier and single changes.
-//!
-//! A *frontier* is each actor's last change. A `Floor` summarises a prefix of the history that has no quarantined
-//! change, so that heads and totals can be recomputed from the later changes alone.
 
 use std::collections::BTreeMap;
 

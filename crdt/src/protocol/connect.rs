@@ -7,7 +7,7 @@
 //! addresses get a few attempts. Below its target degree, the node dials each at least once a minute. At the target, it
 //! dials only to *bridge* a possible partition: one away member, or one seed that leads to no live member, at a time. A
 //! *stranded* node (one that has lost all or most of its peers) redials within seconds at first. Concurrent dials are
-//! few and jittered, so a heal causes no storm. A *leaf* dials its hubs only.
+//! few and jittered, so a heal causes no storm. A leaf dials its hubs only.
 //!
 //! Blocked peers are disconnected and never dialled. Excess connections are *pruned* (closed), but between members only
 //! if both have plenty of others. All state is bounded.
@@ -164,7 +164,7 @@ pub struct ConnectPolicy {
     gone: gone::GonePeers,
     /// Unknown hosts that mDNS found. They are dialled in case they are members, which `is_trying` reports.
     strangers: strangers::Strangers,
-    /// True if this node saves traffic by dialling only its *hubs*: its seeds and the peers that it has reached before.
+    /// True if this node is a leaf, which dials only its hubs.
     is_leaf: bool,
     /// True if this leaf also redials its hubs rarely.
     is_metered: bool,

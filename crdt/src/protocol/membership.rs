@@ -5,11 +5,10 @@
 //!
 //! - *Alive* while it is directly connected or its heartbeats arrive.
 //! - *Suspect* once its connection breaks, its heartbeats stop or a *loss report* names it. A node adds a loss report
-//!   to its own heartbeat when it loses a neighbour (a directly connected member). As in serf and foca, a node that is
-//!   reported lost refutes the report with an immediate heartbeat.
+//!   to its own heartbeat when it loses a neighbour. As in serf and foca, a node that is reported lost refutes the
+//!   report with an immediate heartbeat.
 //! - *Away* if nothing refutes the suspicion within [`SUSPICION_TIMEOUT`].
-//! - *Left* after it announces that it is leaving, until it sends another heartbeat or a *greeting*: the entry for this
-//!   space in the `Hello` that opens a sync session.
+//! - *Left* after it announces that it is leaving, until it sends another heartbeat or a greeting.
 //!
 //! Timeouts use only the receiver's monotonic clock. A replayed or older heartbeat changes nothing. The heartbeat
 //! interval grows with the number of members, which keeps the total heartbeat rate about constant. The interval also
@@ -84,16 +83,15 @@ pub struct Presence {
     /// True if this node is itself a member.
     belongs: bool,
     members: BTreeMap<AuthorKey, MemberRecord>,
-    /// The members that are not *gone*. Only an ephemeral member can be gone: after its final leave announcement, or a
-    /// set time of absence. It keeps its rights, but is no longer counted or waited for.
+    /// The members that are not gone (see `departure`).
     expected: BTreeSet<AuthorKey>,
     /// The members that have gone or returned since the caller last took this set.
     gone_changes: BTreeSet<AuthorKey>,
-    /// True if this node is *ephemeral*: it joined with a secret for short-lived hosts.
+    /// True if this node is an ephemeral member.
     is_ephemeral: bool,
     /// Set once this node has begun to stop.
     departure: Option<Departure>,
-    /// The *write-offs*: admins' statements that an absent member is not expected back.
+    /// The admins' write-offs of absent members.
     write_offs: WriteOffs,
     connected: BTreeSet<AuthorKey>,
     /// The connected peers that are refused because their release is below the space's minimum, with their versions.
@@ -107,7 +105,8 @@ pub struct Presence {
     /// Members whose stored record must be written or deleted promptly: after a state change other than between alive
     /// and suspect, a first or relayed heartbeat, or a removal. Other updates only set `modified` on the member's record.
     dirty: BTreeSet<AuthorKey>,
-    /// True if one of them has a new version. A member on the previous release holds back the minimum, so it is stored without delay.
+    /// True if one of them has a new version. A member on the previous release holds back the minimum, so it is stored
+    /// without delay.
     has_new_version: bool,
     /// The number of heartbeats that this run has signed.
     signed: u64,

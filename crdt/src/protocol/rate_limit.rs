@@ -104,7 +104,7 @@ pub struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Creates an empty budget.
+    /// Creates a rate limiter that tracks no peer yet.
     pub fn new() -> Self {
         Self::default()
     }

@@ -1,6 +1,6 @@
 //! The anti-entropy protocol: the requests and responses by which two nodes converge on the same records.
 //!
-//! Nodes compare *items*. An item is the sequence number and hash of one actor's last change to one document.
+//! A session opens with a `Hello`, which has one *greeting* for each space. The nodes then compare their items.
 //!
 //! The responder keeps no state, so a sync session can stop at any point and restart. The cost is proportional to the
 //! difference: range fingerprints narrow down the differing items, then their missing changes are fetched in causal

@@ -1,8 +1,7 @@
 //! Keys and records for the stored state of pruning and erasure. They are in [`Table::Meta`], under one prefix per
 //! space.
 //!
-//! A *base* is the snapshot that replaces a document's pruned history, and a *baseline* is a keeper's signed list of
-//! bases and pruned changes. Both are stored as *blobs*, by hash.
+//! Bases and baselines (see `view::retention`) are stored in pieces, the *blobs*, each under its hash.
 
 use std::collections::BTreeMap;
 
@@ -31,8 +30,7 @@ pub(crate) enum Kind {
     Receipt = 4,
     /// A [`BlobId`]: a page of a baseline, or a part of a base.
     Blob = 5,
-    /// A document's name: the *outline* of its base, which lists its blobs, its heads and the pruned changes that a
-    /// later one may depend on.
+    /// A document's name: the outline of its base.
     Base = 6,
     /// A document's name: a [`DormantRecord`].
     Dormant = 7,
@@ -134,8 +132,7 @@ pub(crate) struct ChangeId {
     pub(crate) serial: Option<u64>,
 }
 
-/// Marks a *dormant* document: it is deleted and pruned, but its rows remain until every member knows that. A member
-/// that does not know yet may create it again on top of the deletion.
+/// Marks a document as dormant.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct DormantRecord {
     /// The generation of the baseline that pruned it: the number of periodic prunes in that baseline's ancestry.
@@ -170,7 +167,7 @@ pub fn missed_value_hash(head: ChangeHash) -> ChangeHash {
     ChangeHash(Signable::new("starling/missed-value").bytes(&head.0).hash())
 }
 
-/// An *overdue* edit: a change that no longer applies, because the history that it needs was pruned or erased.
+/// The stored record of an overdue edit.
 #[derive(Clone, Debug, Encode, Decode)]
 #[cbor(map)]
 pub(crate) struct OverdueRecord {
@@ -211,7 +208,7 @@ pub(crate) struct OverdueRecord {
     /// The encoded saved edit. Absent in the records of release 0.3.0, and in those for a base.
     #[n(13)]
     pub(crate) edit: Option<ByteVec>,
-    /// Present if its author may write it again without a person's decision. Otherwise it is *held*.
+    /// Present if its author may write it again without a person's decision. Otherwise it is held.
     #[n(14)]
     pub(crate) is_automatic: Option<bool>,
     /// The commit that saved it. Absent before 0.5.0.
@@ -220,8 +217,7 @@ pub(crate) struct OverdueRecord {
     /// Present if its author has since written the same field or list, which counts as a clash.
     #[n(16)]
     pub(crate) is_superseded: Option<bool>,
-    /// Present for a *re-issue*, a change that writes an earlier edit again, whose original is certainly not in the
-    /// base.
+    /// Present for a re-issue whose original is certainly not in the base.
     #[n(17)]
     pub(crate) is_only_copy: Option<bool>,
     /// For a version or an edit that a withdrawn prune took out of the document, its last changes. Members that never

@@ -1,4 +1,4 @@
-//! Keeps watch cursors (*positions*) unique even when a data directory is rolled back or copied.
+//! Keeps watch positions unique even when a data directory is rolled back or copied.
 //!
 //! After a rollback, a store reuses commit numbers for different changes. So, like a Raft term, a [`Position`] also
 //! identifies the run of the node that made the commit: each run adds a random amount to the store ID. A commit keeps

@@ -1,5 +1,4 @@
-//! Reads a document's *base*, the snapshot that replaces its pruned history, and tells readers where the history starts
-//! after a prune or an erasure.
+//! Reads a document's base, and tells readers where the history starts after a prune or an erasure.
 
 use std::collections::BTreeMap;
 

@@ -2,8 +2,8 @@
 //!
 //! A change that cannot be applied is left out with its descendants, and returned so that it can be quarantined.
 //!
-//! Such a change is a `Poison`. A view can start from a cached snapshot or from the base of a pruned history. `trimmed`
-//! is the number of changes that this starting point stands for, and a base counts as one.
+//! A view can start from a cached snapshot or from the base of a pruned history. `trimmed` is the number of changes
+//! that this starting point stands for, and a base counts as one.
 
 mod recent;
 

@@ -1,5 +1,5 @@
-//! Compacts a stored history into a snapshot by replaying it. Memory is proportional to the *live size* (the snapshot
-//! and the changes after it), not to the whole history.
+//! Compacts a stored history into a snapshot by replaying it. Memory is proportional to the live size, not to the whole
+//! history.
 //!
 //! Changes stream into a `Compactor` in causal order. Whenever its contents have doubled or approach the size limits,
 //! the replay *trims*: it takes a snapshot and continues from that. A later change may turn out to need trimmed data. A
@@ -8,8 +8,7 @@
 //! Concurrent changes cannot be trimmed, so merging a partition holds every side's changes in memory, except what the
 //! longest side wrote beyond the others.
 //!
-//! A snapshot's *horizon* is the changes that all later ones must have seen. Only data within it is trimmed. A
-//! snapshot's *floor* gives the frontier at its end.
+//! Only data within a snapshot's horizon is trimmed.
 
 use std::collections::BTreeSet;
 

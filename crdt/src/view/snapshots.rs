@@ -3,8 +3,7 @@
 //! The gaps between kept snapshots grow with age. A build makes a `SnapshotOffer`, and the replica stores it.
 //!
 //! A snapshot's `held` totals are those of the whole history that it stands for, and its `working` totals those of the
-//! part that it keeps. Its *floor* is the frontier, heads and totals at its end. An *outline* is the row that describes
-//! a base.
+//! part that it keeps. Its floor describes the history at its end.
 
 use std::collections::BTreeMap;
 

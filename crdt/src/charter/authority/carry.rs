@@ -1,9 +1,8 @@
 //! Computes the last change of an actor that stays valid after removals (rule 10 of `docs/internals/charter-rules.md`).
 //!
-//! A *title* is one source of a key's rights, such as a grant. Each removal that ends a title accepts the actor's
-//! changes up to some sequence number. A change stands if, for some title, every such removal accepts it. The limit is
-//! therefore a maximum over titles of a minimum over removals. If a statement that conferred the title was *struck*
-//! (cancelled by a concurrent removal), the removals that struck it limit the title too.
+//! Each removal that ends a title accepts the actor's changes up to some sequence number. A change stands if, for some
+//! title, every such removal accepts it. The limit is therefore a maximum over titles of a minimum over removals. If a
+//! statement that conferred the title was struck, the removals that struck it limit the title too.
 //!
 //! For example, if two revocations of a writer accept its changes up to 5 and up to 8, changes 1 to 5 stand. If the
 //! writer also has a title that neither revocation ends, all its changes stand.

@@ -1,7 +1,4 @@
 //! Queries about the seniority of admins, which decides who may revoke whom, and about the keys that are revoked.
-//!
-//! A *level* is a distance from the founders, and a lower one is more senior. A *title* is one source of a key's
-//! rights, such as a grant. A statement *stands* unless a concurrent removal cancels it.
 
 use super::{Act, Authority, Level, MEMBER_LEVEL, Prefix, Role, TitleId, is_within};
 use crate::base::id::AuthorKey;

@@ -1,17 +1,14 @@
 //! Resolves concurrent removals in order of seniority (rule 4 of `docs/internals/charter-rules.md`).
 //!
-//! A statement *stands* (keeps its effect) if the statements that gave its issuer the right stand, and the concurrent
-//! removals that would end that right do not. Evaluation goes by *level*, the distance from the founders. Each level
-//! decides what it can, breaks a dependency cycle if it is stuck, and repeats. A statement that does not stand at one
-//! level is tried again at the next.
+//! A statement stands if the statements that gave its issuer the right stand, and the concurrent removals that would
+//! end that right do not. Evaluation goes by level. Each level decides what it can, breaks a dependency cycle if it is
+//! stuck, and repeats. A statement that does not stand at one level is tried again at the next.
 //!
 //! For example, if a founder and an admin that it appointed revoke each other concurrently, the founder's revocation
 //! stands at level 0 and strikes the other. If two founders do so, each revocation depends on the other, and both
 //! stand.
 //!
-//! Founders act at level 0, an admin appointed at level n acts at n + 1, and all other members act at the last level,
-//! `MEMBER_LEVEL`. A statement is identified by its index, usually named `at`. Its *support* is the titles that
-//! authorised it, and a title's *links* are the statements that gave it and passed it on.
+//! Members that are not admins act at the last level, `MEMBER_LEVEL`.
 //!
 //! An `Outcome` maps each standing statement to the level at which it was decided: in `removals` if it removes rights,
 //! and in `links` for any other effect. Its `depth` is one past the highest admin level at which anything stands.

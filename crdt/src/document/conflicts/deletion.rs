@@ -1,11 +1,10 @@
 //! The conflict between a deletion of the document and concurrent edits.
 //!
 //! If A deletes the document while B edits it, the document survives. The conflict is reported at the root, and stays
-//! *open* until a user resolves it or deletes the document again.
+//! open until a user resolves it or deletes the document again.
 //!
 //! A deletion either removes the root's fields, or is an empty change that leaves them for the next creation to remove.
-//! A *tag* is a line in a change's message that says how it merges; a change without one has `Intent::Explicit`. A
-//! *settlement* is a word in the tag that marks a conflict as resolved.
+//! A change without a merge tag has `Intent::Explicit`.
 
 use std::cmp::Reverse;
 

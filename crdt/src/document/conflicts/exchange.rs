@@ -1,7 +1,7 @@
 //! Builds the alternative value that a conflict report shows for a list or text.
 //!
-//! A *dispute* is a part on which two concurrent versions, the *sides*, disagree. The alternative is the visible list
-//! or text, with one side's version of the disputed parts exchanged for the visible ones.
+//! The alternative is the visible list or text, with one side's version of the disputed parts exchanged for the visible
+//! ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 

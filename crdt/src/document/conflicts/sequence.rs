@@ -12,11 +12,7 @@
 //!
 //! There is no move operation. A *move* is a removal together with the insertion of the same record elsewhere.
 //!
-//! A *declarative* write, such as a put, states the wanted value. Equal values from concurrent declarative writes are
-//! *copies*, which are shown once. An element has a *place* for each copy: its object and the operation that inserted
-//! it. A value is *raced* if it was removed or replaced concurrently with an edit, and that edit is *lost*. A *dispute*
-//! is a line or a run of elements on which two concurrent versions, the *sides*, disagree. *Rank* orders changes in the
-//! same way on every node.
+//! An element has one place for each of its copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,7 @@
 //! Turns an edit into a change: the automerge transaction, its limit checks, and rollback.
 //!
-//! The change's message ends in a *tag*. It holds the *intent*, which says whether equal concurrent writes count once,
-//! and *settlements*, which mark conflicts as resolved. A *trimmed* document was restored from a snapshot
-//! (`Index::base`), so automerge holds a shortened history under other hashes, the *aliases*.
+//! The change's message ends in a merge tag. In a trimmed document, automerge holds a shortened history under other
+//! hashes, the *aliases*.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -85,8 +84,7 @@ impl Document {
         let counters_left = self.counters_left();
         // The flag is true for a deletion, which may use a reserve beyond the size limits.
         let capacity = self.capacity.ops_available(&self.index, matches!(edit, Edit::Remove));
-        // A conflict is *dormant* while its hidden value equals the visible one. Unless it is settled now, it would
-        // appear when this edit changes the visible value.
+        // Unless a dormant conflict is settled now, it would appear when this edit changes the visible value.
         let settlements = self.dormant_settlements(edit)?;
         self.automerge.set_actor(bridge::actor_id(commit.actor));
         let mut tx = self.automerge.transaction();

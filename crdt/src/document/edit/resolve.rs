@@ -2,13 +2,13 @@
 //! resolved.
 //!
 //! Overwriting resolves a conflict between concurrent values. Other conflicts, such as an edit inside a removed record,
-//! have no value to overwrite. They are resolved by a *settlement*, a note in the change's message (see `tag`).
+//! have no value to overwrite. They are resolved by a settlement (see `tag`).
 //!
 //! | Conflict at the pointer | Resolution |
 //! | --- | --- |
 //! | Concurrent changes each left a map with a different only key | `Settlement::Sequence` for each change |
 //! | The document was deleted concurrently with an edit (root only) | `Settlement::Document`, which keeps it |
-//! | A removed or replaced value has concurrent edits, which are *lost* | `Settlement::Discard` for each such value |
+//! | A removed or replaced value has lost edits | `Settlement::Discard` for each such value |
 //! | The visible value hides concurrent values, or a concurrent removal of its field | The value is written again |
 //! | The same, and a value of `set --wins` is kept | It is written again with its priority |
 //! | The same, for a map or list with such a value inside | That value is written again, and the rivals are marked as dead |

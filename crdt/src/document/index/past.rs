@@ -1,10 +1,9 @@
 //! Queries on a document's change graph, for history listings and reads of earlier versions: by hash prefix, by
 //! timestamp and by ancestry.
 //!
-//! A *trimmed* document was restored from a snapshot (`Index::base`), and lacks the changes that the snapshot dropped.
-//! `extent().changes` is the number of changes that the snapshot stands for: 0 without one, 1 for the base of a pruned
-//! history, and more for a cached snapshot, whose dropped changes are still in the store. A *retired* actor has no
-//! change left in the snapshot.
+//! A trimmed document lacks the changes that its snapshot (`Index::base`) dropped. `extent().changes` is the number of
+//! changes that the snapshot stands for: 0 without one, 1 for the base of a pruned history, and more for a cached
+//! snapshot, whose dropped changes are still in the store.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,4 @@
-//! Tracks which writes were concurrent, for the merge rules. It records each actor's writes at each *place* (a map
-//! field, or an element of a list or text).
+//! Tracks which writes were concurrent, for the merge rules. It records each actor's writes at each place.
 //!
 //! An object or counter is identified by the operation that created it. An *edit* of it is a later change to anything
 //! inside it, or an increment. The tables flag three kinds of concurrency:
@@ -12,11 +11,6 @@
 //! The tables are updated as changes are applied. Query results depend only on the set of changes, not on arrival
 //! order. A query's cost depends on the contents of one place; it never scans the document's history. The rules
 //! themselves are in `merge`.
-//!
-//! A *declarative* write, such as a put, states the wanted value; the change's *intent* marks it. Equal values from
-//! concurrent declarative writes are *copies*, which are shown once. A change's *edit ID* is the start of its hash,
-//! unless it reapplies or undoes an earlier edit: then its message gives the ID, as its *origin*. Concurrent changes
-//! with one edit ID are *repeats*.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,6 @@
-//! Restores a document's history index from a snapshot. Such an index is *trimmed*: it lacks the dropped changes.
+//! Restores a document's history index from a snapshot. Such an index lacks the dropped changes.
 //!
-//! The kept changes come first, each depending on its nearest kept ancestors. The *horizon* is the causal past that
-//! every later change must include. A *stub* is an operation kept without its value, and a *retired* actor has no kept
-//! changes.
+//! The kept changes come first, each depending on its nearest kept ancestors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,5 +1,4 @@
-//! Recognises and escapes *special forms*: single-field objects such as `{"$counter": 3}`, which stand for types that
-//! JSON lacks.
+//! Recognises and escapes the special forms, such as `{"$counter": 3}`.
 
 use std::borrow::Cow;
 

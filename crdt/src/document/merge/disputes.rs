@@ -2,8 +2,8 @@
 //! versions disagree.
 //!
 //! As in git, a dispute arises where versions are merged: at the current heads, and at each edit that follows several
-//! versions. Those versions are compared in pairs, the *sides*, once `replay` has joined their *copies* (equal
-//! concurrent insertions). A dispute therefore outlasts later edits, until a `resolve` has seen it.
+//! versions. Those versions are compared once `replay` has joined their copies. A dispute therefore outlasts later
+//! edits, until a `resolve` has seen it.
 //!
 //! `comparison` yields the regions in which two sides differ. `lines` and `runs` judge them. Only `lines` affects the
 //! shown value, and only for changes that rewrite whole lines. See `docs/internals/decisions/0060-merge-rules.md`.

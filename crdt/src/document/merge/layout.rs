@@ -1,13 +1,8 @@
-//! Maps the visible positions of a list or text to automerge's positions. They differ if there are *copies*: equal
-//! values that were written concurrently and are shown once.
+//! Maps the visible positions of a list or text to automerge's positions. They differ if there are copies.
 //!
 //! Copies occur at two levels. Two nodes that put the same new list create two automerge objects, which are read as
 //! one; the `copies` parameters name those objects. Two nodes that add the same element create two elements, which are
 //! shown as one. Automerge's position of one copy of an element is a *spot*.
-//!
-//! An element is *live* until it is deleted in automerge. Its *place* is its object and the operation that inserted it.
-//! Concurrent versions *clash* if they rewrite the same words differently, and have a *dispute* if they disagree on a
-//! line or a run of elements.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

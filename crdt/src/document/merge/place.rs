@@ -1,8 +1,6 @@
 //! Decides the visible value of one map field or list element after concurrent writes.
 //!
-//! A *place* is a field or element of one automerge object, and its *live* values are those not overwritten or deleted.
-//! *Copies* are equal values that were written concurrently and are shown once. A field has one place in each copy of
-//! its parent, hence `places`.
+//! A field has one place in each copy of its parent, hence `places`.
 //!
 //! `merge` takes the live values through six steps:
 //!
@@ -14,12 +12,10 @@
 //! - Compute the values of counters.
 //! - Group the objects that merge into one.
 //!
-//! The first remaining value is visible. The others are its rivals, which `conflicts` reports if they differ from it.
+//! The first remaining value is visible. The others are its *rivals*, which `conflicts` reports if they differ from it.
 //!
-//! A *declarative* write, such as a put, states the wanted value. The *merge tag* in a change's message marks it.
-//! *Repeats* are concurrent changes that reapply or undo the same edit, and count once. In the index, an operation's
-//! `content` is a digest of its value, or the amount of a counter or increment. Unless it inserts, its `link` is the
-//! value that was at its place before its change.
+//! In the index, an operation's `content` is a digest of its value, or the amount of a counter or increment. Unless it
+//! inserts, its `link` is the value that was at its place before its change.
 
 use std::cmp::Reverse;
 

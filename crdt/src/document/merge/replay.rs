@@ -1,9 +1,8 @@
 //! Deduplicates equal concurrent insertions into a list or text, by a three-way comparison of the changes.
 //!
 //! The operations are replayed in the order of their IDs. After each change, its version is compared with concurrent
-//! versions; the two being compared are the *sides*. A *gap* is the stretch between two elements that both sides show.
-//! Equal values that both sides wrote in one gap by *declarative* writes, such as puts, are *copies*. They are joined
-//! into one *group*, which is shown once:
+//! versions. A *gap* is the stretch between two elements that both sides show. Equal values that both sides wrote in
+//! one gap by declarative writes are copies. They are joined into one *group*, which is shown once:
 //!
 //! ```text
 //! start   [a, z]
@@ -20,9 +19,8 @@
 //!
 //! A change that has seen all others is compared with nothing, so a local edit never regroups the elements it read.
 //!
-//! *Repeats* are concurrent changes that reapply or undo the same edit, and so share an *edit ID*. In the index, an
-//! operation's `key` is the insertion of its element and its `content` is a digest of its value. An insertion's `link`
-//! is the element that it follows.
+//! In the index, an operation's `key` is the insertion of its element and its `content` is a digest of its value. An
+//! insertion's `link` is the element that it follows.
 
 mod align;
 mod clashes;

@@ -1,5 +1,5 @@
-//! Human-readable descriptions of a *saved edit* (a change kept for reapplying), for `starling quarantine`: its
-//! operations, and the present values that it conflicts with.
+//! Human-readable descriptions of a saved edit, for `starling quarantine`: its operations, and the present values that
+//! it conflicts with.
 
 use super::{Action, Body, Hunk, Key, Operation, Rule, SavedEdit};
 use crate::document::{Document, Pointer};

@@ -1,9 +1,8 @@
-//! Stable references to the elements of a list or text, by which a *saved edit* (a change kept for reapplying) finds
-//! them in another version of the document, where their positions differ.
+//! Stable references to the elements of a list or text, by which a saved edit finds them in another version of the
+//! document, where their positions differ.
 //!
-//! *Copies* are equal elements that *declarative* writes, such as puts, inserted concurrently. They are shown as one
-//! element, which is named after its first insertion. An `EditId` stays the same when its edit is written again. A
-//! *record* is a map or list inside a list, and is recognised by fields such as `id`.
+//! An element with copies is named after its first insertion. An `EditId` stays the same when its edit is written
+//! again. A record is recognised by fields such as `id`.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
-//! Makes a *saved edit* (an edit kept for reapplying) from values alone, without the operations of a change. The input
-//! is a whole document, or the two versions in which release 0.3.0 stored an edit.
+//! Makes a saved edit from values alone, without the operations of a change. The input is a whole document, or the two
+//! versions in which release 0.3.0 stored an edit.
 
 use super::{Action, Body, Key, Matching, Rewrite, SavedEdit, Seen, Set, Target, Value};
 use crate::base::id::ChangeHash;

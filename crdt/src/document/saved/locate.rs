@@ -1,13 +1,6 @@
-//! Plans how to reapply a *saved edit* (a change kept apart from its history) to the present document. It writes
-//! nothing.
+//! Plans how to reapply a saved edit to the present document: finds its targets and its clashes. It writes nothing.
 //!
-//! It finds the edit's targets, and its *clashes*: the fields and elements where it meets a write that its author had
-//! not seen.
-//!
-//! A *place* is a map field or list element. `Seen` holds digests of a value that the edit replaced, and of the edits
-//! that wrote it. An object's *maker* is the edit or operation that created it, and a *hunk* replaces adjacent elements
-//! of a list or text. The *intent* says how a change merges with an equal concurrent one: with `Set` they count once,
-//! with `Add` both insertions count, and with `Explicit` or `Increment` every operation counts.
+//! `Seen` holds digests of a value that the edit replaced, and of the edits that wrote it.
 
 mod sequence;
 

@@ -1,6 +1,6 @@
 //! Preserves the order of a host's writes when it writes to a document before its earlier edits are reapplied.
 //!
-//! The new write supersedes those *saved edits* that it overlaps. The value digests in a saved edit cannot detect that:
+//! The new write supersedes those saved edits that it overlaps. The value digests in a saved edit cannot detect that:
 //! the host does not show those edits, so its write may repeat the present value and record nothing.
 
 use super::elements::Span;

@@ -1,11 +1,7 @@
-//! Turns a change, or its inverse, into a *saved edit*, which can be reapplied without its history.
+//! Turns a change, or its inverse, into a saved edit.
 //!
 //! The operations of a change say where to look and what its author did there; the versions before and after it supply
 //! the values as the merge rules show them. Recursion is bounded by the document depth limit.
-//!
-//! A *place* is a map field, or an element of a list or text. A *hunk* replaces adjacent elements. An object's *maker*
-//! is the operation or edit that created it. A *carrier* is an empty change that holds the metadata of the deletion
-//! after it. With `Intent::Set` equal concurrent writes count once, and with `Intent::Add` each insertion counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -193,8 +189,8 @@ impl Recorder<'_> {
         let index = self.from.scope.index;
         let &[op] = ops else { return None };
         let by = (index.op(op).effect == Effect::Increment).then(|| index.op(op).content.cast_signed())?;
-        // The increment may have had no effect if a concurrent change made the same edit (a *repeat*), or if its
-        // counter (`link`) was concurrently removed or replaced (*raced*). The inverse must then read the values.
+        // The increment may have had no effect if it is a repeat, or if its counter (`link`) is raced. The inverse must
+        // then read the values.
         let counts = !index.may_be_repeat(index.op(op).change) && !index.is_raced(index.op(op).link);
         if self.is_inverse { counts.then(|| by.wrapping_neg()) } else { Some(by) }
     }

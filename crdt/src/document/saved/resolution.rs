@@ -1,7 +1,7 @@
 //! Records the conflicts that a change resolved, so that the resolution can be reapplied although it changes no value.
 //!
-//! Such a *settlement* covers everything that its change has seen. It is therefore repeated only for the same conflict,
-//! and *clashes* with (does not fit) one that has gained a value.
+//! A settlement covers everything that its change has seen. It is therefore repeated only for the same conflict, and
+//! clashes with one that has gained a value.
 
 use minicbor::{Decode, Encode};
 

@@ -1,5 +1,4 @@
-//! Keeps the order of a document's *saved edits* (changes kept for reapplying). While one is not written, later edits
-//! of the same *place* (a field or a whole list) wait for it.
+//! Keeps the order of a document's saved edits. While one is not written, later edits of the same field or list wait for it.
 
 use std::collections::BTreeSet;
 

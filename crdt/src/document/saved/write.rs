@@ -1,12 +1,10 @@
-//! Reapplies a *saved edit* (a change kept apart from its history) to a document, entirely or not at all.
+//! Reapplies a saved edit to a document, entirely or not at all.
 //!
-//! The caller chooses what happens on a *clash*, where the edit meets a write that its author had not seen.
-//! `locate` finds the writes to make, the conflicts to resolve first and the clashes. By default it compares the present
-//! values with digests of those that the edit replaced.
+//! The caller chooses what happens on a clash. `locate` finds the writes to make, the conflicts to resolve first and
+//! the clashes. By default it compares the present values with digests of those that the edit replaced.
 //!
-//! The new change's message holds the *annotation* (the user's message and other metadata) and the edit's ID.
-//! Concurrent changes with one ID are *repeats*. A *serial number* counts an actor's writes across documents, for the
-//! ledger. `PENDING_INTENT` is a placeholder for the word, such as `~op`, that says how the change merges.
+//! The new change's message holds the annotation and the edit ID. `PENDING_INTENT` is a placeholder for its intent,
+//! such as `~op`.
 
 use super::SavedEdit;
 use super::locate::{Fit, Located, Rule, Write};

@@ -1,12 +1,9 @@
-//! The format and validation of a *base*: the snapshot that replaces a document's pruned history.
+//! The format and validation of a base (see `view::retention`).
 //!
 //! Unlike a cached snapshot, a base is part of the protocol. It comes from another node, and every later release must
 //! read it.
 //!
-//! A *cut* is one round of pruning, and a baseline's *height* is one more than that of its highest predecessor. A
-//! snapshot's *horizon* is the changes that every later one must have seen, and its *floor* is the frontier and heads
-//! at its end. A *retired* actor has no kept change, only a last sequence number and hash. An operation's `holder`
-//! created its object. Its `link` is the element that an insertion follows (the *anchor*), or else the previous value.
+//! An operation's `holder` created its object. Its `link` is an insertion's anchor, or else the previous value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -25,7 +22,7 @@ use crate::store::retention::{BlobId, ChangeId};
 /// A document's value, open conflicts and heads: everything that pruning must leave unchanged.
 pub(crate) type Contents = (Json, Vec<Conflict>, Vec<ChangeHash>);
 
-/// A document's history up to a cut.
+/// A document's history up to a prune.
 #[derive(Debug, Clone, Encode, Decode)]
 #[cbor(map)]
 pub(crate) struct Base {

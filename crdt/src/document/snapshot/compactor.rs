@@ -1,6 +1,6 @@
 //! Validates a history change by change and makes snapshots of it, without the cost of an automerge document.
 //!
-//! It chooses each snapshot's *horizon*: the changes that all future ones are expected to have seen.
+//! It chooses each snapshot's horizon.
 
 use super::prune::prune;
 use super::{Aliases, KeptAction, Snapshot, extract};
@@ -136,7 +136,7 @@ impl Compactor {
     ) -> Clock {
         let index = &self.index;
         // Skip an upcoming change with an unknown dependency: it follows another upcoming change, which is counted.
-        // A dependency on a *retired* actor, whose changes the snapshot dropped, is within the horizon and is ignored.
+        // A dependency on a retired actor is within the horizon and is ignored.
         let next = upcoming.filter_map(|hashes| {
             hashes
                 .iter()

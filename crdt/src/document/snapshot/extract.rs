@@ -1,9 +1,5 @@
 //! Assembles a snapshot from the operations that `prune` chose to keep, and the changes that the validator and the
 //! merge rules still need.
-//!
-//! The *horizon* is the changes that all future ones are expected to have seen. A *stub* is an operation kept without
-//! its value, because a kept operation refers to it. A *settlement* is a note in a change that marks a conflict as
-//! resolved. Of a *retired* actor, only the last sequence number and hash are kept.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -1,8 +1,5 @@
 //! Decides which operations a snapshot keeps.
 //!
-//! The *horizon* is the set of changes that all future changes are expected to have seen. A *stub* is an operation kept
-//! without its value, because a kept operation refers to it.
-//!
 //! A value *expires* once a change within the horizon has removed or replaced it. A deletion or increment expires once
 //! it is within the horizon. No later change can refer to an expired operation, so it can be dropped. Three rules keep
 //! more:
@@ -12,11 +9,6 @@
 //!   readable although it may not have seen the whole horizon.
 //! - The merge rules examine expired operations that a remaining value had not seen, so some of those are kept. If A
 //!   set 2 and then 3 while B set 2, A's expired 2 is the reason why B's 2 is hidden.
-//!
-//! A *place* is a map field or a sequence element, and a value is *live* until an operation removes or replaces it. If
-//! that is concurrent with an edit of the value, the value is *raced* and the edit is *lost*. *Copies* are equal values
-//! that were written concurrently and are shown once. *Repeats* are concurrent changes that reapply or undo the same
-//! edit.
 
 mod counters;
 mod sequence;
@@ -49,8 +41,7 @@ pub(super) struct Pruned {
     pub(super) predecessors: BTreeSet<(OpRef, OpRef)>,
     /// Increments that have absorbed dropped ones, with their sums.
     pub(super) sums: BTreeMap<OpRef, u64>,
-    /// New anchors for the insertions in each list or text in which an anchor was dropped. An *anchor* is the element
-    /// that an insertion follows.
+    /// New anchors for the insertions in each list or text in which an anchor was dropped.
     pub(super) anchors: BTreeMap<OpRef, OpRef>,
     /// Removed values that may have a lost edit.
     pub(super) raced: BTreeSet<OpRef>,

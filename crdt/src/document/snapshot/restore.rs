@@ -3,8 +3,8 @@
 //! Automerge requires consecutive operation counters within a change and consecutive sequence numbers per actor.
 //! Pruning leaves gaps in both, so each kept change is split at the gaps and the parts are renumbered.
 //!
-//! A document that was loaded this way is *trimmed*. A kept operation refers to others by their positions in the
-//! snapshot: `holder` created its object, and an insertion's `link` is its *anchor*, the element that it follows.
+//! A kept operation refers to others by their positions in the snapshot: `holder` created its object, and an
+//! insertion's `link` is its anchor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;

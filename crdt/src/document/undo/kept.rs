@@ -1,6 +1,6 @@
 //! Finds the values that an undo leaves in place, because a concurrent change wrote them too.
 //!
-//! Versions are compared by counting their *parts*: fields, values, list elements and lines.
+//! Versions are compared by counting their parts: fields, values, list elements and lines.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,10 +1,7 @@
 //! Computes the edits of an undo, by reversing the changes one after another on a copy of the document.
 //!
-//! A *run* is a chain of one actor's changes that is reversed in one step.
-//!
-//! Its inverse is a *saved edit*, which can be applied without its history. Locating it in the copy gives the writes to
-//! make, and the *clashes*: the fields and elements that a later change has touched, which are skipped. Undos,
-//! undone changes and the selected ones are *cancelled*, and cause no clash.
+//! Locating a run's inverse in the copy gives the writes to make, and the clashes with later changes, which are
+//! skipped. Undos, undone changes and the selected ones are *cancelled*, and cause no clash.
 //!
 //! A `Scope` is the history behind some heads, or behind the current version for `None`.
 
@@ -39,8 +36,8 @@ pub(super) struct Planner<'a> {
     written: BTreeSet<ChangeHash>,
 }
 
-/// Splits changes into *runs*, which are reversed in one step: chains by one actor. A change whose inverse adds
-/// something is a run of its own, so that it counts once whichever other changes two undos select.
+/// Splits changes into runs. A change whose inverse adds something is a run of its own, so that it counts once
+/// whichever other changes two undos select.
 pub(super) fn runs(index: &Index, changes: &[ChangeRef]) -> Vec<Vec<ChangeRef>> {
     let is_alone = |change: ChangeRef| {
         index.node(change).intent == Intent::Increment

@@ -4,10 +4,9 @@
 //! If it has become `[a, b, c]` through another put, nothing is written. Elements are matched by the keys from
 //! `record`.
 //!
-//! A *record* is a map or list inside a list. Its key comes from identifying fields such as `id`; an element without an
-//! identity is keyed by its whole value. A *revision* is a counter that replaces a counter, or a text that keeps more
-//! than half of the old one. A value of depth 0 is a scalar. A *declarative* write, such as a put, states the wanted
-//! value.
+//! A record's key comes from identifying fields such as `id`; an element without an identity is keyed by its whole
+//! value. A *revision* is a counter that replaces a counter, or a text that keeps more than half of the old one. A
+//! value of depth 0 is a scalar.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

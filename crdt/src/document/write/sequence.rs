@@ -1,11 +1,9 @@
 //! Writes insertions and deletions at the visible positions of a list or text.
 //!
-//! Equal concurrent insertions are shown as one element, so it can have several *copies*. Each is at a *spot*: a
-//! position in one of the merged automerge objects. The *layout* maps visible positions to spots (see `merge::layout`).
-//! A deletion removes every copy. An insertion is written once, after the first copy of the preceding element.
+//! A visible element can have several copies, and the layout gives the spot of each (see `merge::layout`). A deletion
+//! removes every copy. An insertion is written once, after the first copy of the preceding element.
 //!
-//! A *declarative* write, such as a put, states the wanted value. Two of them *clash* if they concurrently rewrite the
-//! same words differently. The *losers* are the characters that the merge hides, until the next edit deletes them.
+//! The characters that lost a clash are hidden until the next edit deletes them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

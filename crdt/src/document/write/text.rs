@@ -3,9 +3,6 @@
 //!
 //! There are two exceptions, in which only the changed words are rewritten: a text that users splice, and a very long
 //! line. Concurrent edits of one line may then blend, which is reported as a conflict.
-//!
-//! A *declarative* write, such as a put, states the wanted text. An *explicit* one, a splice, names the positions to
-//! change.
 
 use std::ops::Range;
 
@@ -39,7 +36,7 @@ impl Writer<'_, '_> {
             return Ok(());
         }
         // The drift has the present position of each character that the client read, and of those that declarative
-        // writes have added since. A hunk's *gap* is the present range between its neighbours.
+        // writes have added since. A hunk's gap is the present range between its neighbours.
         let drift = self.drift(read, current)?;
         let present: Vec<char> = self.view().text(current)?.chars().collect();
         // Work backwards, so that earlier positions stay valid.

@@ -1,4 +1,4 @@
-//! The reasons for which the decoder rejects a *chunk*, the binary encoding of one Automerge change.
+//! The reasons for which the decoder rejects a chunk.
 
 use crate::base::limits::{
     CHANGE_ACTORS_MAX, CHANGE_BYTES_MAX, CHANGE_COLUMNS_MAX, CHANGE_DEPENDENCIES_MAX,

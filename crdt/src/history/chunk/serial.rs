@@ -1,8 +1,8 @@
-//! Serial numbers of writes, which let the *ledger* of pruned changes list millions of them as a few ranges.
+//! Serial numbers of writes, which let the ledger list millions of pruned changes as a few ranges.
 //!
 //! In a space with a retention policy, each actor numbers its writes across documents. The number is a word in the last
 //! line of the change's message, such as `n12`. A change that creates a document adds the height of its author's
-//! *baseline* (the signed record of a prune), as in `n12b3`.
+//! baseline, as in `n12b3`.
 
 use std::fmt;
 

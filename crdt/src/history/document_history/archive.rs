@@ -10,10 +10,9 @@
 //!
 //! A history with archived changes is *partial*; otherwise it is *whole*. Call `recall` for a change before querying a
 //! partial history about it; the result then matches the whole history's. Before excluding changes, call `extend_to`
-//! with a `Floor` (a prefix of the history) that precedes them, so that all their descendants are in memory.
+//! with a `Floor` that precedes them, so that all their descendants are in memory.
 //!
-//! A pruned history starts from a base, which an `Outline` describes. The base's changes are never evicted. A *tip* is
-//! an actor's last change, and an *excluded* change is quarantined.
+//! The changes of a pruned history's base are never evicted.
 
 mod search;
 
@@ -74,8 +73,8 @@ impl Summary {
             else {
                 continue;
             };
-            // A *run* is a range of names whose documents are all deleted. A zero byte ends the name in each key, so a
-            // 1 there skips past the run's last document.
+            // The documents in a run are all deleted. A zero byte ends the name in each key, so a 1 there skips past
+            // the run's last document.
             if let Some(last) = Catalog(space).end_of_run(store, name.as_str())? {
                 start = [prefix.as_slice(), last.as_bytes(), &[1]].concat();
             } else if let Some(summary) = cache::open(&key, &value) {

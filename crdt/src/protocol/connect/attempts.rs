@@ -1,4 +1,4 @@
-//! Limits the dials to a peer's *unverified* addresses: those on hosts that have never answered.
+//! Limits the dials to a peer's unverified addresses.
 //!
 //! Most are private addresses at other sites. Dialling them costs kilobytes and looks like a port scan, so they get a
 //! few attempts, and more only after new information about the peer.

@@ -1,8 +1,7 @@
 //! Occasional dials to short-lived members that are presumed gone, so that one that was only partitioned returns.
 //!
-//! An *ephemeral* member is *gone* after its final leave announcement or a set time of absence; only the absent ones
-//! are dialled. One rate covers them all, however many there are. It decays after each departure, and favours the
-//! latest.
+//! Only those that are gone by absence are dialled, not those that announced a final leave. One rate covers them all,
+//! however many there are. It decays after each departure, and favours the latest.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,8 +1,7 @@
 //! The address book: each known peer's addresses, ranked by how far their source is trusted, and its dial history.
 //!
 //! A host has *answered* if a dial reached the peer there, or the peer connected from it. Addresses on other hosts are
-//! *unverified*. Most are private addresses at other sites, so they get only a few attempts. *Pruning* here means
-//! closing excess connections.
+//! *unverified*, and get only a few attempts (see `attempts`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The dial policy of a *leaf*, a node that saves traffic by connecting only to its *hubs*: its seeds, and the peers
-//! that it has reached before.
+//! The dial policy of a leaf. It saves traffic by connecting only to its hubs, which are its seeds and the peers that
+//! it has reached before.
 //!
 //! With fewer than two connections it also looks for another hub, by trying one member at a time.
 //!

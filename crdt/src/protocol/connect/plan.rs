@@ -1,8 +1,4 @@
 //! One tick of the connection policy: disconnects, dials and the next wake-up.
-//!
-//! A *wanted* peer is a member of one of this node's spaces, and the *degree* is the number of direct connections to
-//! such peers. At the target degree, the node dials only to *bridge* a possible partition. A *stranded* node has lost
-//! all or most of its peers. To *prune* is to close excess connections. A *leaf* saves traffic by keeping only a few.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -218,8 +214,8 @@ pub(super) fn dial_once(policy: &mut ConnectPolicy, now: Moment, peer: AuthorKey
     Some(ConnectAction::Dial { target, peer: Some(peer), addresses })
 }
 
-/// Returns true if this node may have lost its *hub*, the well connected member through which it reaches the others:
-/// some member is not connected, and neither this node nor a neighbour is well connected.
+/// Returns true if this node may have lost the well connected member through which it reaches the others: some member
+/// is not connected, and neither this node nor a neighbour is well connected.
 fn may_lack_a_hub(policy: &ConnectPolicy) -> bool {
     !policy.well_connected
         && !policy.connected.values().any(|connection| connection.wanted && connection.dispensable)

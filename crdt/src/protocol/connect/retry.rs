@@ -1,6 +1,6 @@
 //! The redial schedule of one peer or seed: capped exponential backoff with jitter and no limit on attempts.
 //!
-//! A *stranded* node, one that has lost all or most of its peers, has a second, faster schedule.
+//! A stranded node has a second, faster schedule.
 
 use std::time::Duration;
 

@@ -2,10 +2,9 @@
 //! it.
 //!
 //! This is Plumtree (Leitão, Pereira and Rodrigues, "Epidemic Broadcast Trees", 2007), with one tree for each publisher
-//! and topic. Every link starts *eager* and carries full messages. A node that receives a duplicate *prunes* that link,
-//! which is then *lazy* and carries batches of IDs. The eager links that remain are the fastest paths from the
-//! publisher. A node that learns of a message only by its ID requests it from one neighbour, which *grafts* that
-//! link: it is eager again.
+//! and topic. Every link starts eager and carries full messages. A node that receives a duplicate prunes that link, which is
+//! then lazy and carries batches of IDs. The eager links that remain are the fastest paths from the publisher. A node that
+//! learns of a message only by its ID requests it from one neighbour, which grafts that link: it is eager again.
 //!
 //! Only a receiver can make its links lazy, and it still gets every ID. So a peer that lies can delay a message, but
 //! cannot keep it from a node that has an honest neighbour. Anti-entropy recovers whatever a limit here drops.

@@ -1,8 +1,8 @@
 //! Distinguishes members that have left for good from those that are expected back.
 //!
-//! An *ephemeral* member joined with a bootstrap secret for short-lived hosts. It is *gone* after a final leave
-//! announcement, or once it has been absent for the time that the secret sets. [`Presence::members`] then omits it, and
-//! so does all that waits for, counts or reports on members. It keeps its rights, and any contact ends the state.
+//! Only an ephemeral member can be gone: after a final leave announcement, or once it has been absent for the time that
+//! its bootstrap secret sets. [`Presence::members`] then omits it, and so does all that waits for, counts or reports on
+//! members. It keeps its rights, and any contact ends the state.
 
 use std::collections::BTreeSet;
 

@@ -9,7 +9,7 @@ use crate::base::time::Moment;
 
 /// Highest lag at which the missing changes count as in flight.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(2);
-/// Longest exchange that still shows that two nodes keep up with each other. It takes several round trips.
+/// Longest sync session that still shows that two nodes keep up with each other. It takes several round trips.
 const SYNC_TIME_MAX: Duration = Duration::from_secs(5);
 /// Time for which a measurement describes the present. A connected member's figure stands until the next sync.
 const FRESH_FOR: Duration = Duration::from_secs(60);
@@ -20,7 +20,7 @@ pub(crate) struct Lag {
     measured: Option<(Duration, Moment)>,
     /// The last time at which the member and this node differed only by writes in flight.
     kept_up_at: Option<Moment>,
-    /// True if the last exchange left this node without some of the member's changes.
+    /// True if the last sync session left this node without some of the member's changes.
     is_ahead: bool,
 }
 
@@ -56,7 +56,7 @@ impl Lag {
         self.on_fetched(now, now);
     }
 
-    /// Records that an exchange which began at `since` has left a difference, so that earlier good results are void.
+    /// Records that a sync session which began at `since` has left a difference, so that earlier good results are void.
     pub(crate) fn on_unconfirmed(&mut self, since: Moment) {
         self.kept_up_at = None;
         self.measured.take_if(|(lag, at)| *at < since && *lag <= IN_FLIGHT_MAX);

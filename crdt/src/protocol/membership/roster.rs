@@ -1,5 +1,4 @@
-//! Membership sync for a *leaf*, a node that saves traffic by connecting only to a few *hubs* and skipping most
-//! heartbeats.
+//! Membership sync for a leaf, which saves traffic by skipping most heartbeats.
 //!
 //! A member's *summary* is a hash of the name, version and direct addresses in its latest heartbeat. A *roster* lists
 //! the summaries of a space. A leaf compares rosters with its hub, and fetches the heartbeats that differ. It

@@ -1,6 +1,6 @@
 //! Decides when this node sends its next heartbeat in a space.
 //!
-//! It also queues the *loss reports* that heartbeats carry, each naming a neighbour whose connection broke.
+//! It also queues the loss reports that heartbeats carry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -72,8 +72,7 @@ pub(super) struct HeartbeatSchedule {
     pub(super) member_returned: bool,
     /// Number of consecutive heartbeats with no change, which is the backoff exponent.
     idle_backoff: u32,
-    /// Pending loss reports: each member with its last known heartbeat counter, or with 0 for a *prompt*, which asks
-    /// the member for a heartbeat without making it suspect.
+    /// Pending loss reports: each member with its last known heartbeat counter, or with 0 for a prompt (see `probe`).
     pub(super) lost: BTreeMap<AuthorKey, u64>,
     /// Duplicate identity detection.
     duplicate: DuplicateIdentity,

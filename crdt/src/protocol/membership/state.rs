@@ -167,8 +167,8 @@ pub struct MemberRecord {
     pub(super) heartbeats: Bucket,
     /// The progress that the member has confirmed since its last heartbeat, and the time of that confirmation.
     pub(crate) confirmed: Option<(Progress, Moment)>,
-    /// The items fingerprint in the member's *greeting* (the `Hello` of a sync session), if it differed from this
-    /// node's and is newer than both the last heartbeat and `confirmed`.
+    /// The items fingerprint in the member's greeting, if it differed from this node's and is newer than both the last
+    /// heartbeat and `confirmed`.
     pub(crate) greeted: Option<u64>,
     /// A hash of the name, version and direct addresses in the last heartbeat. Nodes that skip most heartbeats compare
     /// these hashes to find the ones that they need.

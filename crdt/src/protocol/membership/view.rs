@@ -5,9 +5,8 @@
 //! reports it lost, as in SWIM (Das, Gupta and Motivala, 2002). A live member responds with a heartbeat, which corrects
 //! every node. A neighbour's membership view alone never marks an alive member as away.
 //!
-//! A view omits the members that are *gone*: short-lived hosts that have left for good, or been absent for their
-//! `gone_after`. A state is `Remembered` if the member was up when this node stopped or lost its last connection, and
-//! has not been heard from since.
+//! A view omits the members that are gone. A state is `Remembered` if the member was up when this node stopped or lost
+//! its last connection, and has not been heard from since.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The sync messages by which nodes coordinate the pruning of history.
 //!
-//! A *baseline* is a keeper's signed record of a prune, and its content is fetched as *blobs*, by hash. A *receipt* is
-//! a member's signed report of its progress, for which keepers wait before they prune.
+//! Nodes offer their baselines, and fetch the content as blobs. A *receipt* is a member's signed report of its progress
+//! in pruning and erasure, for which keepers wait before they prune.
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Decoder, Encode};
@@ -18,8 +18,7 @@ use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
 use crate::view::retention::{BLOB_BYTES_MAX, Header};
 
-/// Most baselines that a node offers: the installed one and its *rivals*, concurrent baselines that a keeper has yet to
-/// merge with it.
+/// Most baselines that a node offers: the installed one and the rivals that a keeper has yet to merge with it.
 pub(crate) const OFFERED_MAX: usize = 8;
 /// Most other baselines that a node remembers having processed.
 pub(crate) const PROCESSED_MAX: usize = 32;
@@ -96,7 +95,8 @@ pub struct Receipt {
     /// A keeper's latest mark for erasures.
     #[n(8)]
     pub(crate) erasure_mark: Option<u64>,
-    /// The documents that a keeper cannot erase until they are settled: the first eight bytes of each request's ID and item keys.
+    /// The documents that a keeper cannot erase until they are settled: the first eight bytes of each request's ID and
+    /// item keys.
     #[n(9)]
     pub(crate) unsettled: Option<Vec<(u64, u64)>>,
     /// The number of requests for erasure whose answers the author has applied.
@@ -107,7 +107,7 @@ pub struct Receipt {
 /// The overdue edits that a member holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub(crate) struct OverdueSummary {
-    /// The ID of their *incident*, the report that lasts until they are repaired or it is dismissed.
+    /// The ID of their incident.
     #[cbor(n(0), with = "minicbor::bytes")]
     pub(crate) id: [u8; 16],
     #[n(1)]

@@ -1,9 +1,9 @@
 //! Builds a document with a long history from a snapshot and the changes after it, to avoid applying them all.
 //!
 //! A refresh first tries to apply the new changes to the document in memory (`catch_up`). It rejects a change that
-//! needs data which the snapshot *trimmed* (dropped), so on any rejection the view is rebuilt: from the newest
-//! snapshot, then from each older one, and finally from the whole history (`rebuild`). Queries about the past need more
-//! history than the newest snapshot keeps, and use `reach_back` instead.
+//! needs data which the snapshot dropped, so on any rejection the view is rebuilt: from the newest snapshot, then from
+//! each older one, and finally from the whole history (`rebuild`). Queries about the past need more history than the
+//! newest snapshot keeps, and use `reach_back` instead.
 
 use super::BuiltView;
 use crate::base::limits::{BUILD_BYTES_MAX, CHECK_BYTES_MAX};

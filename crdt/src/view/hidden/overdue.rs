@@ -1,5 +1,4 @@
-//! Reads, describes and reapplies a document's *overdue* edits: changes that no longer apply, because the history that
-//! they need was pruned or erased.
+//! Reads, describes and reapplies a document's overdue edits.
 //!
 //! `groups` finds the edits that are written or held back together, and `write` writes them in their order.
 
@@ -76,7 +75,7 @@ struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    /// The reason why it needs `--force` whatever the present value is.
+    /// The reason why it needs `--force` whatever the present value is, such as a risk of counting twice.
     fn doubt(&self) -> Option<&'static str> {
         if self.record.is_superseded.is_some() {
             Some("its author has written the same place since")

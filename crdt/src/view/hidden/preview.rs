@@ -2,11 +2,10 @@
 //!
 //! The preview treats each kind of hidden change as `replica/authority/readmit.rs` does:
 //!
-//! - A *late* change is one that a removal did not accept. It is shown again once a visible change depends on it, so
-//!   the preview applies the original.
-//! - A *cut* change is on a forked actor's branch, at or after the fork, or depends on such a change. Nodes may hold
-//!   different branches, so the original must stay hidden (invariant 6). Its edit is written again as a new change.
-//! - An *overdue* edit needs history that was pruned or erased, so it is written again too.
+//! - A late change is shown again once a visible change depends on it, so the preview applies the original.
+//! - A change that a fork cut off must stay hidden (invariant 6), because nodes may hold different branches. Its edit
+//!   is written again as a new change.
+//! - An overdue edit lacks the history that it needs, so it is written again too.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
-//! Reads the records of *hidden* changes, those that a document does not show, each with its cause.
+//! Reads the records of hidden changes, each with its cause.
 //!
 //! They are stored in three formats: a quarantine row for a change that is still in history, and a record of its own
-//! for one that was *evicted* (dropped with a fork's branch) or is *overdue* (needs pruned or erased history).
+//! for one that was evicted with a fork's branch or is overdue.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

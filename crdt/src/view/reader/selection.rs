@@ -1,11 +1,9 @@
-//! Selects a document's changes, for an undo or a history listing, by hash, author, time or *unit* (the ID of a bulk
-//! write).
+//! Selects a document's changes, for an undo or a history listing, by hash, author, time or unit.
 //!
 //! It reads their headers, and builds no document.
 //!
-//! An *annotation* is metadata in a change's message. That of an undo lists the changes that it reversed (`undone`),
-//! and where it left values alone because later changes had touched them (`skipped`). *Repeats* are changes that
-//! reapply or undo the same edit; they share the edit ID in their `Origin`. A `Witness` verifies authors.
+//! An undo's annotation lists the changes that it reversed (`undone`), and where it left values alone because later
+//! changes had touched them (`skipped`). Repeats share the edit ID in their `Origin`. A `Witness` verifies authors.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,6 @@
 //! Builds documents for readers: from a snapshot for the present, and from further back for the past.
 //!
-//! A view's `trimmed` count is the number of changes that its snapshot stands for. Only a *long* history, one with many
-//! changes or bytes, has cached snapshots. *Poison* is the changes that could not be applied. Readers cannot write, so
-//! they queue new snapshots as *offers* for the replica to store.
+//! Only a long history has cached snapshots. Readers cannot write, so they queue new snapshots for the replica to store.
 
 use std::sync::Mutex;
 

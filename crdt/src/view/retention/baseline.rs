@@ -1,7 +1,7 @@
 //! The baseline format: a keeper's signed record of what has been pruned, so that all nodes prune the same changes.
 //!
-//! A baseline has a *ledger*, the set of pruned changes, and a *manifest*, which lists the snapshots (*bases*) that
-//! replace them. Both are split into blobs that peers fetch by hash. The signed header lists those hashes.
+//! The ledger and the manifest are split into blobs that peers fetch by hash. The signed header lists those hashes. The
+//! manifest lists the blobs of each base, which are its parts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,12 +1,7 @@
-//! Verifies a *baseline*, a keeper's record of what to prune, before this node drops any history for it.
+//! Verifies a baseline before this node drops any history for it.
 //!
-//! Every new *base*, the snapshot that replaces a document's pruned changes, must be well formed. A node that holds
-//! those changes also replays them and compares the result.
-//!
-//! The baseline's *manifest* lists the blobs (*parts*) of each base. The *outline* describes the base that this node
-//! has now, and the *prefix* is that base with the stored changes that the ledger lists. A *dormant* document is
-//! deleted and pruned, but keeps its rows until every member knows that. A replay's *poison* is the changes that it
-//! rejects.
+//! Every new base must be well formed. A node that holds the changes that it replaces also replays them and compares
+//! the result.
 
 use std::sync::Arc;
 

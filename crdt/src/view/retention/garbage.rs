@@ -1,6 +1,4 @@
 //! Garbage collection after a prune or an erasure: finds the blobs and incarnations that nothing refers to any more.
-//!
-//! A *blob* is a piece of a snapshot or of a keeper's record of pruning, stored under its hash.
 
 use std::collections::BTreeSet;
 

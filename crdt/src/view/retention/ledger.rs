@@ -1,7 +1,7 @@
 //! The ledger: the exact set of pruned changes, by which a node refuses them if a peer sends them again.
 //!
-//! It stores ranges of *serial numbers*, which count an actor's writes across all documents. A highest number per actor
-//! would not do: sync leaves holes, and a change in a hole would be lost silently.
+//! It stores ranges of serial numbers. A highest number per actor would not do: sync leaves holes, and a change in a
+//! hole would be lost silently.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,12 +1,10 @@
-//! Builds the records of *overdue* edits, so that pruning and erasure lose no write silently.
+//! Builds the records of overdue edits, so that pruning and erasure lose no write silently.
 //!
-//! A change is overdue if it needs history that has been dropped. It is saved as an edit that can be applied without
-//! that history. A snapshot (*base*) or a value that is lost in a merge or an erasure gets a record too.
+//! A base or a value that is lost in a merge or an erasure gets a record too.
 //!
-//! A *rival* is a concurrent baseline or erasure. A *re-issue* is a change that writes an earlier edit again. A record
-//! has either an encoded `edit`, or JSON values in `from` and `to`. There, `to` is `None` for a deletion and empty if
-//! there is no value, and the intent `~set` marks a write of the whole value. `order` sorts the records causally; it
-//! starts with 0 for a base or lost value, which therefore precedes every change.
+//! A record has either an encoded `edit`, or JSON values in `from` and `to`. There, `to` is `None` for a deletion and
+//! empty if there is no value, and the intent `~set` marks a write of the whole value. `order` sorts the records
+//! causally; it starts with 0 for a base or lost value, which therefore precedes every change.
 
 use std::collections::{BTreeMap, BTreeSet};
 

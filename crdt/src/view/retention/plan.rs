@@ -1,16 +1,10 @@
-//! Plans the pruning or erasure of one document: which changes to drop, and which snapshot (*base*) replaces them.
+//! Plans the pruning or erasure of one document: which changes to drop, and which base replaces them.
 //!
-//! Remaining changes that need the dropped history are *overdue*, and the plan saves them as edits. A deleted document
-//! may first become *dormant*: its rows stay while a member could still build on the deletion. Plans can be made in the
+//! The plan saves overdue changes as edits. A deleted document may first become dormant. Plans can be made in the
 //! background, so `Plan::is_current` checks one again before it is written.
 //!
 //! If two members create a name again while its deletion is being pruned, one creation can become overdue instead of
 //! conflicting with the other.
-//!
-//! A document's *prefix* is its old base and the changes to drop. A base is stored in blobs, its *parts*, which the
-//! baseline's *manifest* lists. Its *outline* is the row with its metadata. A replay's *poison* is the changes that it
-//! rejects, and a *re-issue* is a change that writes an earlier edit again. A baseline's *height* rises with every
-//! baseline, and its *generation* only with each periodic prune. A *rival* is another keeper's concurrent baseline.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

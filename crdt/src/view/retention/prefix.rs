@@ -1,7 +1,7 @@
-//! Selects the part of a document's history to prune: a prefix of each actor's changes.
+//! Selects the part of a document's history to prune, its *prefix*: the first changes of each actor, and the base that
+//! an earlier prune left.
 //!
-//! Making, verifying and applying a prune share this code, each with its own predicate. A prefix includes the
-//! document's *base*, the snapshot left by an earlier prune.
+//! Making, verifying and applying a prune share this code, each with its own predicate.
 
 use std::collections::{BTreeMap, BTreeSet};
 

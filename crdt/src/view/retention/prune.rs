@@ -1,15 +1,11 @@
-//! Computes what a keeper prunes. Each document stays whole, is dropped, or has its old changes replaced by a snapshot,
-//! its *base*.
+//! Computes what a keeper prunes. Each document stays whole, is dropped, or has its old changes replaced by a base.
 //!
-//! One such pass is a *prune*. It covers the changes that arrived before the keeper's *mark*, and adds them to the
-//! *ledger* of pruned changes. It can also merge a *rival*: another keeper's concurrent result.
+//! A prune covers the changes that arrived before the keeper's mark, and adds them to the ledger. It can also merge a rival.
 //!
 //! A base can be larger than the history that it replaces, as for a small document that was rewritten only once.
 //!
-//! A document's *prefix* is its old base and the changes to prune; `Prefix::later` has the dependencies of each actor's
-//! next shown change. To *fold* a prefix is to replay it into a new base, and the replay's *poison* is the changes that
-//! it rejects. A base is stored in blobs, its *parts*, which the baseline's *manifest* lists. Its *outline* is the row
-//! with its metadata.
+//! To *fold* a prefix is to replay it into a new base. `Prefix::later` has the dependencies of each actor's next shown
+//! change.
 
 mod erase;
 

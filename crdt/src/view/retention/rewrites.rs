@@ -4,8 +4,7 @@
 //! This module indexes them and plans their effect. `replica::retention::rewrites` applies it.
 //!
 //! After an erasure, a document accepts only actors whose incarnation cites it. The changes that it lists are dropped,
-//! with their ancestors.
-//! Any others from before it are *overdue*: they leave the history, and are saved as edits that can be applied again.
+//! with their ancestors. Any others from before it leave the history, and are saved as overdue edits.
 
 mod plan;
 

@@ -1,7 +1,6 @@
-//! Verifies a document's *base*, the snapshot that replaces its pruned history, and the *outline* row derived from it.
+//! Verifies a document's base, and the outline that is derived from it.
 //!
-//! A repair rebuilds a wrong outline. If either is unreadable, it makes the node install the keeper's *baseline* (the
-//! signed list of all bases) again.
+//! A repair rebuilds a wrong outline. If either is unreadable, it makes the node install the baseline again.
 
 use super::DocumentCheck;
 use crate::base::codec;

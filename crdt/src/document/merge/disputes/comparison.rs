@@ -2,10 +2,6 @@
 //!
 //! A *region* is a stretch in which the sides differ, like a hunk in git. It reaches to the next line or list element
 //! that neither side touched, and includes that. Its cost depends on its length, not on that of the sequence.
-//!
-//! The two versions are the *sides*, 0 and 1, so `1 - side` is the other one. *Copies* are equal concurrent insertions
-//! that are shown as one element, and a `Group` holds the operations on an element and its copies. A *dispute* is a
-//! disagreement between the sides, which is reported as a conflict.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

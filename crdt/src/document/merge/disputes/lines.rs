@@ -1,17 +1,15 @@
-//! Line-based merge of a text: finds the lines on which two concurrent versions (the *sides*) disagree, and decides
-//! which side's are shown.
+//! Line-based merge of a text: finds the lines on which two concurrent versions disagree, and decides which side's are
+//! shown.
 //!
-//! A *region*, a stretch in which the sides differ, is cut into *lines* wherever both sides and their base are at the
-//! start of one. Lines form a *block* if one side removed them all, or if they were inserted at one place. A block that
-//! both sides changed is *disputed*.
+//! A region is split into lines wherever both sides and their common ancestor, the base, are at the start of one. Lines
+//! form a *block* if one side removed them all, or if they were inserted at one place. A block that both sides changed
+//! is disputed.
 //!
 //! Different insertions are both shown. Otherwise the loser's characters are hidden, until the next edit deletes them.
 //! Removed characters cannot be shown again, so a side can win only if it shows nothing that the other removed.
 //!
-//! The sides are 0 and 1, so `1 - side` is the other one, and their *base* is the text before they diverged. An `Item`
-//! is one character, with each side's own last operation on it. A change rewrites either whole lines or words; rival
-//! rewrites of the same words are a *clash*, which is decided before this merge. An *explicit* operation, such as a
-//! splice, counts even beside an equal concurrent one.
+//! An `Item` is one character, with each side's own last operation on it. A change rewrites either whole lines or
+//! words. Clashes between rewrites of words are decided before this merge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

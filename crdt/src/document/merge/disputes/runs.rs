@@ -1,5 +1,5 @@
-//! Detects the runs of list elements on which two concurrent versions (the *sides*) disagree, such as an insertion
-//! inside a run that the other side removed. These *disputes* are reported as conflicts, and hide nothing.
+//! Detects the runs of list elements on which two concurrent versions disagree, such as an insertion inside a run that
+//! the other side removed. These disputes are reported as conflicts, and hide nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

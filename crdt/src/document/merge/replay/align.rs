@@ -1,5 +1,5 @@
-//! Matches the equal values that two concurrent versions (the *sides*) inserted between the same two elements of a list
-//! or text, so that each is shown once. Values are given as digests, and each pair holds an index into either side.
+//! Matches the equal values that two concurrent versions inserted between the same two elements of a list or text, so
+//! that each is shown once. Values are given as digests, and each pair holds an index into either side.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

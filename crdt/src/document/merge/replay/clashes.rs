@@ -1,5 +1,4 @@
-//! Picks the winner where two concurrent versions of a text (the *sides*) rewrote the same words differently: a
-//! *clash*.
+//! Picks the winner of a clash between two concurrent versions of a text.
 //!
 //! A loser is hidden until the next edit, which deletes it. The winner depends on the rank of each side's latest
 //! change, so that edit may have seen another winner than a node that has all changes. Its choice cannot be taken back,
@@ -8,9 +7,7 @@
 //! Sides are compared in pairs. Copies of one rewrite have different ranks, so a rival can lose to one copy and win
 //! against another, which would hide both. A clash that closes such a cycle is reversed.
 //!
-//! *Rank* orders changes in the same way on every node. *Copies* are equal concurrent insertions by *declarative*
-//! writes, such as puts. A *group* is a character with its copies, and a *gap* is the stretch between two characters
-//! that both sides show. The arrays of a `Clash` have the winner at index 0 and the loser at index 1.
+//! The arrays of a `Clash` have the winner at index 0 and the loser at index 1.
 
 use std::collections::{BTreeMap, BTreeSet};
 

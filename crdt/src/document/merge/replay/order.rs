@@ -1,7 +1,6 @@
 //! The linked list on which concurrent insertions into a list or text are deduplicated.
 //!
-//! It holds all elements in order, removed ones included. Each node is a *group*: an element and its *copies*, the
-//! equal concurrent insertions that are shown as one.
+//! It holds all elements in order, removed ones included. Each node is a group.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Finds the first operation in a list or text that may have a concurrent duplicate (a *copy*).
+//! Finds the first operation in a list or text that may have a copy.
 //!
 //! The search for copies starts there, and snapshots drop removed elements only before that point.
 

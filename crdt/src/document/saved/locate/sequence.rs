@@ -1,12 +1,11 @@
-//! Plans how to reapply the list and text parts of a *saved edit* (a change kept apart from its history).
+//! Plans how to reapply the list and text parts of a saved edit.
 //!
-//! Each *hunk*, a removal and insertion at one position, is located in the present sequence by its elements and their
-//! neighbours. It may *clash* with another write that has changed that part.
+//! Each hunk is located in the present sequence by its elements and their neighbours. It may clash with another write
+//! that has changed that part.
 //!
 //! The `Rule` is the test for a clash. `Digests` compares with the values that the author saw, and `History`, for an
-//! undo, looks for later changes that *stand* (are neither undos nor undone). `Overwrite` and `Ancestor` write in any
-//! case; with `Ancestor`, the author had seen the whole present version. A *declarative* edit (`Intent::Set`), such as
-//! a put, states the wanted value. An *explicit* one, such as a splice, counts even beside an equal edit.
+//! undo, looks for later changes that are neither undos nor undone. `Overwrite` and `Ancestor` write in any case; with
+//! `Ancestor`, the author had seen the whole present version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Finds changes by hash prefix in a long history, whose older changes are *archived*: stored, but not in memory.
+//! Finds changes by hash prefix in a long history, including the archived ones.
 //!
 //! It searches the cache rows that hold the first four bytes of each hash, and reads a change to confirm a match.
 

@@ -1,4 +1,4 @@
-//! Groups the *overdue* edits (changes that need pruned or erased history) that must be reapplied together.
+//! Groups the overdue edits that must be reapplied together.
 //!
 //! A *group* is written or held back as a whole: an edit with its undos, or several changes that make one edit. An
 //! undo's ID names the last change that it reverses, however often either was written again. Its sequence ranges name

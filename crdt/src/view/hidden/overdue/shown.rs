@@ -1,5 +1,4 @@
-//! Lists the edits in a document's visible, unpruned history, so that no *overdue* edit (one that needs pruned or
-//! erased history) is reapplied twice.
+//! Lists the edits in a document's visible, unpruned history, so that no overdue edit is reapplied twice.
 //!
 //! It reads the stored changes, because a cached history or a view of a long document has only the recent ones.
 

@@ -1,11 +1,10 @@
-//! Reapplies *overdue* edits (changes that need pruned or erased history) in their order.
+//! Reapplies overdue edits in their order.
 //!
-//! A *group*, such as an edit with its undos, is written entirely or not at all. Only writing an edit shows whether its
-//! undo fits, so groups are tried on a copy of the document.
+//! A group is written entirely or not at all. Only writing an edit shows whether its undo fits, so groups are tried on
+//! a copy of the document.
 //!
-//! An edit *clashes* if it meets a write that its author had not seen. An *automatic* edit may be written without a
-//! person's decision, and a *held* one may not. An edit that is held or awaited *blocks* later edits of the same field
-//! or list, which keeps their order.
+//! An *automatic* edit may be written without a person's decision, and a held one may not. An edit that is held or
+//! awaited blocks later edits of the same field or list, which keeps their order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -205,7 +204,6 @@ impl<'a> Pass<'a> {
             edit = edit.restoring(Json::parse(before).ok()?)?;
         }
         let is_omitted = entry.is_cancelled && mode == Mode::OmitCancelled;
-        // A *doubt* is a reason to require force whatever the present value is, such as a risk of counting twice.
         let outcome = if is_forced {
             let on_clash = if entry.empties_counter { OnClash::Refuse } else { OnClash::Overwrite };
             self.document.write_saved(&edit.restamped(self.how.stamp), on_clash, self.how)
