@@ -1,10 +1,10 @@
 //! The driver loop: drain the inbox, step the replica, release the effects.
 //!
 //! The replica runs on its own thread. Each step takes all queued inputs, up to a limit, which gives batching and group
-//! commit under load. Signatures are checked beforehand on the `screening` threads. Effects are released only after the
+//! commit under load. Signatures are checked beforehand on the `validation` threads. Effects are released only after the
 //! step's commit.
 //!
-//! A message from a peer travels: network, `Intake`, `Screening`, `Inbox`, replica. The resulting effects leave through
+//! A message from a peer travels: network, `Intake`, `Validation`, `Inbox`, replica. The resulting effects leave through
 //! `Outlet`. Local requests enter the `Inbox` directly.
 
 mod effects;
@@ -17,9 +17,9 @@ pub(crate) mod latest_reports;
 pub(crate) mod notifier;
 mod precedence;
 mod report;
-mod screening;
 mod shared;
 mod timed;
+mod validation;
 pub(crate) mod value_cache;
 
 use std::sync::Arc;
@@ -37,9 +37,9 @@ use crate::process::runtime::BUILDING_STACK_BYTES;
 pub(crate) use effects::Outlet;
 pub(crate) use inbox::Inbox;
 pub(crate) use intake::Intake;
-pub(crate) use screening::Screening;
 pub(crate) use shared::Shared;
 pub(crate) use timed::TimedStore;
+pub(crate) use validation::Validation;
 
 /// Retry delay after the store could not be read.
 const STORE_RETRY: std::time::Duration = std::time::Duration::from_millis(500);

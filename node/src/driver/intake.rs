@@ -9,9 +9,9 @@ use starling_crdt::protocol::connect::{AddressSource, DialTarget};
 use starling_crdt::protocol::rate_limit::Offence;
 use starling_crdt::replica::{Input, MessageToken};
 
-use super::screening::Unvalidated;
 use super::shared::Shared;
-use super::{Inbox, Screening};
+use super::{Inbox, Validation};
+use crate::driver::validation::Unvalidated;
 use crate::monitoring::metrics::{Metrics, Traffic};
 use crate::network;
 use crate::network::{DialFailure, Discovery, Event, FailedDial, Link};
@@ -20,7 +20,7 @@ use crate::network::{DialFailure, Discovery, Event, FailedDial, Link};
 pub(crate) struct Intake {
     pub(crate) shared: Shared,
     pub(crate) inbox: Arc<Inbox>,
-    pub(crate) screening: Screening,
+    pub(crate) validation: Validation,
     pub(crate) metrics: Metrics,
     /// Addresses to announce instead of the listen addresses, if not empty.
     pub(crate) advertise: Vec<String>,
@@ -61,7 +61,7 @@ impl Intake {
             }
             _ => {}
         }
-        self.screening.queue(Unvalidated { event, token: MessageToken(number) }).map_err(|raw| {
+        self.validation.queue(Unvalidated { event, token: MessageToken(number) }).map_err(|raw| {
             self.shared.state().messages.remove(&number);
             Box::new(raw.event)
         })
@@ -236,12 +236,12 @@ mod tests {
 
     fn intake(own: AuthorKey, metrics: &Metrics) -> Intake {
         let inbox = Arc::new(Inbox::default());
-        let (screening, _threads) = Screening::start(&MessageValidator::default(), &inbox, metrics)
+        let (validation, _threads) = Validation::start(&MessageValidator::default(), &inbox, metrics)
             .expect("the system gives threads");
         Intake {
             shared: Shared::default(),
             inbox,
-            screening,
+            validation,
             metrics: metrics.clone(),
             advertise: Vec::new(),
             link: Link::default(),

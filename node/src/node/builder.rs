@@ -22,7 +22,7 @@ use crate::bootstrap::Secrets;
 use crate::config::memory_budget::MemoryBudget;
 use crate::config::{ByteSize, Config, Profile};
 use crate::driver::handle::{NodeHandle, RequestError};
-use crate::driver::{Inbox, Intake, Outlet, Screening, Shared, TimedStore};
+use crate::driver::{Inbox, Intake, Outlet, Shared, TimedStore, Validation};
 use crate::http::{Http, ListenError};
 use crate::monitoring::metrics::Metrics;
 use crate::network::{Link, NetworkConfig, NetworkHandle};
@@ -348,12 +348,12 @@ fn start_network(
     inbox: &Arc<Inbox>,
     shared: &Shared,
 ) -> Result<NetworkHandle, StartError> {
-    let (screening, _threads) = Screening::start(validator, inbox, handle.metrics())
+    let (validation, _threads) = Validation::start(validator, inbox, handle.metrics())
         .map_err(|source| StartError::System { what: "thread", source })?;
     let mut intake = Intake {
         shared: shared.clone(),
         inbox: inbox.clone(),
-        screening,
+        validation,
         metrics: handle.metrics().clone(),
         advertise: config.advertise.clone(),
         link: handle.link().clone(),

@@ -49,12 +49,12 @@ impl Unvalidated {
 }
 
 /// The validation threads. They exit when this is dropped.
-pub(crate) struct Screening {
+pub(crate) struct Validation {
     queues: Vec<SyncSender<Unvalidated>>,
     queued_bytes: Arc<AtomicUsize>,
 }
 
-impl Screening {
+impl Validation {
     /// Starts the threads.
     ///
     /// # Errors
@@ -238,10 +238,10 @@ mod tests {
         };
         let inbox = Arc::new(Inbox::default());
         let metrics = Metrics::new();
-        let (screening, threads) = Screening::start_threads(1, &inbox, &metrics, check).expect("a thread");
+        let (validation, threads) = Validation::start_threads(1, &inbox, &metrics, check).expect("a thread");
         let fits =
-            (0..INBOX_INPUTS_MAX as u64 / 16 * 9).all(|number| screening.queue(gossip(number, b"")).is_ok());
-        drop((release, screening));
+            (0..INBOX_INPUTS_MAX as u64 / 16 * 9).all(|number| validation.queue(gossip(number, b"")).is_ok());
+        drop((release, validation));
         threads.into_iter().for_each(|thread| thread.join().expect("it ended in order"));
         assert!(fits);
     }
@@ -259,11 +259,11 @@ mod tests {
             }
             _ => validate(raw, &validator, 1),
         };
-        let (screening, threads) = Screening::start_threads(1, &inbox, &metrics, check).expect("a thread");
+        let (validation, threads) = Validation::start_threads(1, &inbox, &metrics, check).expect("a thread");
         for raw in [gossip(1, b"defect"), answer(2, b"defect"), gossip(3, b"fine"), answer(4, b"fine")] {
-            assert!(screening.queue(raw).is_ok());
+            assert!(validation.queue(raw).is_ok());
         }
-        drop(screening);
+        drop(validation);
         threads.into_iter().for_each(|thread| thread.join().expect("it ended in order"));
         let (inputs, _) = inbox.take(10, Duration::ZERO);
         let reported: Vec<String> = inputs.iter().map(|input| format!("{input:?}")).collect();
