@@ -89,6 +89,7 @@ macro_rules! pages {
 pages! {
     readme: "README.md",
     applications: "docs/build/applications.md",
+    blocklist: "docs/build/blocklist.md",
     bundles: "docs/build/bundles.md",
     clients: "docs/build/clients.md",
     deploying: "docs/build/deploying.md",
