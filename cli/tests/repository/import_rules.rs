@@ -529,3 +529,32 @@ fn no_component_imports_core_and_the_interface_imports_no_component() {
         assert_eq!(imports_within_the_replica(&[planted]).len(), count, "{inner}: {text}");
     }
 }
+
+/// Finds the modules that `Space` imports and that import it in turn.
+fn users_that_space_imports(sources: &[Source]) -> Vec<String> {
+    let code_of = |module: &str| {
+        let path = format!("{REPLICA}{}.rs", module.replace("::", "/"));
+        let source = sources.iter().find(|source| source.path == path)?;
+        Some(text::without_tests(&text::code(&source.text)))
+    };
+    let space = code_of("state::space").expect("the module of Space");
+    let imports = space.lines().filter_map(|line| line.strip_prefix("use crate::replica::"));
+    let modules = imports.filter_map(|path| {
+        let path = path.trim_end_matches(';');
+        [path, path.rsplit_once("::")?.0].into_iter().find_map(|module| Some((module, code_of(module)?)))
+    });
+    let users = modules.filter(|(_, code)| code.contains("state::space"));
+    users
+        .map(|(module, _)| format!("{module}: move the code that needs a Space apart from its state"))
+        .collect()
+}
+
+#[test]
+fn space_imports_none_of_its_users() {
+    assert_eq!(users_that_space_imports(&files("rs")), Vec::<String>::new());
+    let planted = [
+        Source::planted(&format!("{REPLICA}state/space.rs"), "use crate::replica::sync::lag::Lag;"),
+        Source::planted(&format!("{REPLICA}sync/lag.rs"), "use crate::replica::state::space::Space;"),
+    ];
+    assert_eq!(users_that_space_imports(&planted).len(), 1);
+}

@@ -4,5 +4,6 @@
 mod background;
 mod histories;
 mod quarantine;
+mod space;
 mod validation;
 mod views;

@@ -26,13 +26,13 @@ impl Core {
             self.merge_tips(step, space);
         }
         if let Some(memberships) = self.peers.update_members(step, &self.spaces, self.anti_entropy.peers()) {
-            crate::replica::authority::all_spaces::update(&mut self.spaces);
+            crate::replica::authority::all_spaces::refusals::update(&mut self.spaces);
             memberships.into_iter().for_each(|(peer, count)| self.set_memberships(peer, count));
         }
         self.peers.tick(step, &mut self.rng, &self.spaces);
         self.peers.removed.tick(step, &self.spaces, self.anti_entropy.peers());
         self.server.tick(step, &self.spaces, &mut self.peers);
-        let changed = freshness::tick(
+        let changed = freshness::tick::tick(
             step,
             self.identity.key(),
             &mut self.spaces,

@@ -2,18 +2,18 @@
 //!
 //! Expiry skips these documents, and the stricter freshness checks fail while there are any. The list is stored.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod recording;
+
+use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
 use crate::base::id::{AuthorKey, DocumentName};
 use crate::base::time::Moment;
 use crate::history::{ItemKey, Items};
-use crate::replica::state::space::Space;
-use crate::replica::state::step::Step;
 use crate::store::retention::Kind;
 use crate::store::tables::{SpaceIndex, record};
-use crate::store::{StoreError, StoreRead, Table};
+use crate::store::{StoreError, StoreRead};
 
 /// By [`ItemKey::document`]. It has at most one entry for each stored document, and mirrors the stored rows.
 #[derive(Default)]
@@ -59,43 +59,6 @@ impl KeptOut {
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
-    }
-}
-
-impl Space {
-    /// Records that the quota kept out a change that `holder` has.
-    pub(crate) fn keep_out(&mut self, step: &mut Step<'_>, holder: AuthorKey, (item, seq): (ItemKey, u64)) {
-        let document = item.document();
-        let first = self.items.range(item.first_of_document(), None).next();
-        if first.is_some_and(|(key, _)| key.document() == document)
-            && lacks(&self.items, (item, seq))
-            && self.kept_out.0.get(&document).is_none_or(|known| !lacks(&self.items, (known.item, known.seq)))
-        {
-            let missing = Missing { item, seq, holder, since: step.now.monotonic };
-            step.transaction.put(Table::Meta, Kind::KeptOut.key(self.index, &document), &missing);
-            self.kept_out.0.insert(document, missing);
-        }
-    }
-
-    /// Forgets the changes that have arrived, or that nobody offers any more. In a comparison that `began` then, `peer`
-    /// was `ahead` in these documents.
-    pub(super) fn review_kept_out(
-        &mut self,
-        step: &mut Step<'_>,
-        peer: AuthorKey,
-        began: Moment,
-        ahead: &BTreeSet<[u8; 8]>,
-    ) {
-        self.kept_out.0.retain(|document, missing| {
-            let is_settled = !lacks(&self.items, (missing.item, missing.seq))
-                || (missing.holder == peer && missing.since <= began && !ahead.contains(document))
-                || !self.charter.is_member(missing.holder)
-                || self.presence.write_off(missing.holder).is_some();
-            if is_settled {
-                step.transaction.remove(Table::Meta, Kind::KeptOut.key(self.index, document));
-            }
-            !is_settled
-        });
     }
 }
 

@@ -1,5 +1,6 @@
-//! The in-memory state of one space: its charter, sync items, counters and per-space components, and how they are
-//! loaded from the store. It also answers the queries that several components share, such as the state of the quota.
+//! The in-memory state of one space: its charter, sync items, counters and per-space components. It imports only their
+//! state, and none of the code that uses it. It also answers the queries that several components share, such as the
+//! state of the quota.
 //!
 //! Three kinds of the charter's markers matter here: write-offs, ephemeral secrets and revocations from all spaces. A
 //! write-off lapses if the member is heard again. An ephemeral host's *terms* are its join time and the absence after
@@ -20,39 +21,31 @@ use crate::charter::ephemeral::EphemeralSecrets;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::document::Rewrite;
 use crate::document::Stamp;
+use crate::history::Items;
 use crate::history::incarnation::{Incarnation, VerifiedIncarnation};
-use crate::history::{Items, Source, Summary};
 use crate::protocol::gossip::MessageValidator;
 use crate::protocol::membership::{Presence, Progress};
 use crate::replica::LogEvent;
 use crate::replica::authority::all_spaces::AllSpaces;
-use crate::replica::authority::forks::state::{Forks, cuts};
+use crate::replica::authority::forks::state::Forks;
 use crate::replica::authority::gossip_key::GossipKey;
 use crate::replica::authority::review::state::Review;
 use crate::replica::documents::spare_actors::SpareActors;
 use crate::replica::freshness::Freshness;
 use crate::replica::freshness::kept_out::KeptOut;
-use crate::replica::freshness::sums::Sums;
 use crate::replica::interface::retention::Usage;
 use crate::replica::members::earlier_charters::EarlierCharters;
 use crate::replica::members::leaves::LeafNeighbours;
-use crate::replica::members::stored;
 use crate::replica::members::views::schedule::ViewSchedule;
-use crate::replica::retention::{Retention, withdraw_dormant};
+use crate::replica::retention::Retention;
 use crate::replica::sync::routes::Routes;
 use crate::store::catalog::Catalog;
-use crate::store::tables::{
-    DocumentRecord, SpaceIndex, SpaceRecord, delta_key, document_record, frontier_key, named_key, record,
-    walk_prefix,
-};
-use crate::store::{StoreError, StoreRead, Table, Totals, cache};
+use crate::store::tables::{DocumentRecord, SpaceIndex, SpaceRecord, record};
+use crate::store::{StoreError, StoreRead, Table, Totals};
 
 /// Maximum number of actors per space whose rights are cached. Beyond it, the lowest actor ID is evicted and evaluated
 /// again on its next use.
 const WRITERS_MAX: usize = 4_096;
-
-/// Maximum number of corrupt records reported when a space is loaded.
-const FAULTS_REPORTED_MAX: usize = 16;
 
 /// A space's charter, sync items, membership state and counters.
 pub(crate) struct Space {
@@ -232,81 +225,6 @@ impl Space {
         space
     }
 
-    /// Loads a space from the store.
-    pub(crate) fn load(
-        store: &dyn StoreRead,
-        stored: &SpaceRecord,
-        own: AuthorKey,
-        now: Now,
-    ) -> Result<Self, StoreError> {
-        let genesis: Genesis = record(&stored.genesis, "genesis")?;
-        let ticket = stored.ticket.as_deref().map(|ticket| record(ticket, "ticket")).transpose()?;
-        let key = EpochKey::from_bytes(stored.epoch_key);
-        let mut space = Self::new(genesis, stored.index, key, ticket.map(Box::new), own, now);
-        space.charter = Arc::new(Charter::load(store, stored)?);
-        space.key.load(store, space.index, &space.charter)?;
-        space.load_items(store)?;
-        space.kept_out = KeptOut::load(store, space.index)?;
-        space.freshness.sums = Sums::load(store, space.index)?;
-
-        walk_prefix(store, Table::Documents, &space.index.all(), |key, value| {
-            // A corrupt record is reported and does not affect other documents. It is derived from history, and the
-            // document's next change rewrites it.
-            let name = key.get(space.index.all().len()..).unwrap_or_default();
-            let known = std::str::from_utf8(name)
-                .ok()
-                .and_then(|name| DocumentName::new(name).ok())
-                .ok_or_else(|| StoreError::Corrupt("a document's key is malformed".into()))
-                .and_then(|name| Ok((document_record(&name, value)?, name)));
-            match known {
-                Ok((known, name)) => {
-                    if known.changes >= cache::interval()
-                        && Summary::of(Source { store, space: space.index, name: &name })?.is_none()
-                    {
-                        space.unsummarised_documents.push(name);
-                    }
-                    space.usage.update(None, Some(&known));
-                    space.totals.update(None, Some(&known));
-                }
-                Err(error) if space.faults.len() < FAULTS_REPORTED_MAX => space.faults.push(error),
-                Err(_) => {}
-            }
-            Ok(())
-        })?;
-        space.has_catalog = Catalog(space.index).is_current(store, space.totals)?;
-        walk_prefix(store, Table::Forks, &space.index.all(), |key, value| {
-            space.proof_bytes += value.len() as u64;
-            let document = named_key(key).and_then(|(name, _)| DocumentName::new(name).ok());
-            if let Some((document, (actor, seq @ 1..))) = document.zip(delta_key(key))
-                && cuts(value)
-            {
-                space.forks.set_cut(document, actor, seq);
-            }
-            Ok(())
-        })?;
-        space.retention =
-            Retention::load(store, space.index, &space.charter, own, now.monotonic, &mut space.faults)?;
-        if space.retention.is_enabled() {
-            // `load_items` has also read the rows of dormant documents, whose pruned changes must stay out of anti-entropy.
-            withdraw_dormant(&mut space, store)?;
-        }
-        if space.charter.revision() > 0 || !space.forks.is_empty() {
-            space.review.restart();
-        }
-        space.members_changed(now);
-        stored::load(&mut space.presence, store, space.index, now)?;
-        Ok(space)
-    }
-
-    fn load_items(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
-        walk_prefix(store, Table::Frontiers, &self.index.all(), |key, value| {
-            let (document, actor) =
-                frontier_key(key).ok_or_else(|| StoreError::Corrupt("a frontier key is malformed".into()))?;
-            self.items.raise(&document, actor, record(value, "frontier record")?);
-            Ok(())
-        })
-    }
-
     /// Writes or removes a document's record, and updates the counters and the catalog.
     pub(crate) fn replace_record(
         &mut self,
@@ -449,7 +367,7 @@ impl Space {
     }
 
     /// Brings the state that derives from markers up to date with the charter: the failure detector's write-offs and
-    /// terms, and this space's revocations from all spaces. `all_spaces::update` derives the refused members later.
+    /// terms, and this space's revocations from all spaces. `all_spaces::refusals` derives the refused members later.
     pub(crate) fn read_markers(&mut self, now: Now) {
         self.presence.set_write_offs(self.charter.write_offs());
         self.all_spaces.read(&self.charter);

@@ -268,7 +268,9 @@ pub(crate) fn greetings_for<'s>(
             items: space.items.fingerprint(),
         });
         extra.extend(space.freshness.claim().greeting(tag));
-        extra.extend((is_leaf && space.charter.is_member(peer)).then(|| leaves::mark(tag, space, own)));
+        extra.extend(
+            (is_leaf && space.charter.is_member(peer)).then(|| leaves::messages::mark(tag, space, own)),
+        );
     }
     greetings.append(&mut extra);
     greetings
