@@ -274,7 +274,7 @@ impl Core {
 
     fn loaded_view(&mut self, space: SpaceId, document: &DocumentName) -> Result<&mut WriterView, Refusal> {
         let key = self.document_key(space, document)?;
-        self.documents.view(&key).ok_or_else(|| Refusal::bug("a view stays built for the rest of its step"))
+        self.documents.view(&key).ok_or(Refusal::Internal)
     }
 
     /// Number of the last commit.

@@ -3,7 +3,6 @@
 use crate::base::id::DocumentName;
 use crate::base::id::SpaceId;
 use crate::store::retention::Kind;
-use crate::store::{KeyRange, Table};
 use crate::view::{ReadFault, Reader};
 
 /// Counts the overdue edits of a space.
@@ -24,9 +23,7 @@ pub fn count_overdue(reader: &Reader, space: SpaceId) -> Result<u64, ReadFault> 
 /// # Errors
 /// [`ReadFault`].
 pub fn has_bases(reader: &Reader, space: SpaceId) -> Result<bool, ReadFault> {
-    let start = Kind::Base.key(reader.space(space)?.index, &[]);
-    let end = crate::store::after_prefix(&start).unwrap_or_default();
-    Ok(!reader.store().rows(Table::Meta, KeyRange::between(&start, &end), 1)?.is_empty())
+    Ok(Kind::Base.has_rows(reader.store(), reader.space(space)?.index)?)
 }
 
 /// Returns true if an older release may have shown a document's current version with another value.

@@ -241,7 +241,7 @@ fn a_stranger_and_a_reader_store_nothing() {
     let asked =
         starling_crdt::protocol::sync::Request::Join(starling_crdt::base::codec::encode(&request).into());
     let effects = mesh.ask_node(0, reader.key(), 1, asked);
-    assert!(has_effect(&effects, "Answer"), "{effects:?}");
+    assert!(has_effect(&effects, "SendResponse"), "{effects:?}");
     let reader = Rogue::new(reader, space, epoch(), 1, statements(&mesh.nodes[0]));
     let change = reader.change(1, 1, &[], vec![put("x", 1)]);
     let effects = mesh.gossip(0, reader.key(), reader.topic(), &reader.payload("doc", &[&change]));
@@ -357,7 +357,7 @@ fn a_dependency_that_never_comes_waits_within_bounds_and_is_asked_for() {
     assert!(!has_effect(&effects, "Offence"), "{effects:?}");
     let before = mesh.nodes[0].effects.len();
     mesh.run(seconds(1));
-    assert!(has_effect(&mesh.nodes[0].effects[before..], "Exchanges"), "the sender is asked");
+    assert!(has_effect(&mesh.nodes[0].effects[before..], "SyncSessions"), "the sender is asked");
     assert_eq!((mesh.orphans(0), mesh.document(0, space, "doc")), (1, None));
     mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&lost]));
     assert_eq!(mesh.orphans(0), 0);

@@ -199,7 +199,7 @@ fn newer_answers_and_kinds_are_nobodys_offence() {
         mesh.rogue_up(0, rogue.key(), Box::new(move |_| Some(answer.clone())));
         mesh.run(seconds(5));
         let effects = &mesh.nodes[0].effects[before..];
-        assert!(effects.iter().any(|effect| effect.contains("ExchangeRefused")), "{effects:?}");
+        assert!(effects.iter().any(|effect| effect.contains("SyncRefused")), "{effects:?}");
         assert!(!effects.iter().any(|effect| effect.contains("Offence")), "{effects:?}");
     }
     let (mut mesh, _, rogue) = scene(9);
@@ -218,7 +218,7 @@ fn requests_that_cannot_be_read_get_a_reason() {
         mesh.give(0, input).join("\n")
     };
     let answered = |effects: &str, code: RefusalCode| {
-        let answer = effects.lines().find(|line| line.starts_with("Answer")).expect("an answer");
+        let answer = effects.lines().find(|line| line.starts_with("SendResponse")).expect("an answer");
         let bytes = answer.split_once("body: [").unwrap().1.split_once(']').unwrap().0;
         let bytes: Vec<u8> = bytes.split(", ").map(|byte| byte.parse().unwrap()).collect();
         match decode_message(&bytes).unwrap() {
@@ -259,7 +259,7 @@ fn a_request_flood_is_refused_and_only_its_excess_is_an_offence() {
         }
         mesh.step(0);
         let effects = &mesh.nodes[0].effects[before..];
-        let answers = effects.iter().filter(|effect| effect.starts_with("Answer")).count();
+        let answers = effects.iter().filter(|effect| effect.starts_with("SendResponse")).count();
         assert_eq!(answers as u64, count, "everybody who asks is answered");
         effects.iter().filter(|effect| effect.contains("offence: Flood")).count()
     };

@@ -35,7 +35,7 @@ fn documents(mesh: &Mesh, index: usize, space: SpaceId) -> usize {
 
 /// Counts the requests that a node has sent.
 fn asked(mesh: &Mesh, index: usize) -> usize {
-    mesh.nodes[index].effects.iter().filter(|effect| effect.starts_with("Ask")).count()
+    mesh.nodes[index].effects.iter().filter(|effect| effect.starts_with("SendRequest")).count()
 }
 
 #[test]
@@ -427,7 +427,8 @@ fn a_node_with_a_full_disk_still_answers_peers() {
         let refused = mesh.nodes[1].replies.remove(&ticket.0);
         assert!(matches!(refused, Some(Err(Refusal::Store(_)))), "{refused:?}");
         let busy = format!("{:?}", encode_message(&Response::Busy { retry_after_ms: 5_000 }));
-        let answers: Vec<&String> = effects.iter().filter(|effect| effect.starts_with("Answer")).collect();
+        let answers: Vec<&String> =
+            effects.iter().filter(|effect| effect.starts_with("SendResponse")).collect();
         assert_eq!(answers.len(), 2, "{answers:?}");
         assert!(!answers.iter().any(|answer| answer.contains(&busy)), "{answers:?}");
     }

@@ -107,7 +107,7 @@ metric_table! {
         "-";
     "starling_screening_panics" Counter "messages" []
         "Messages dropped after an internal error in validation",
-        "above 0: report a bug with the log event `validation_panicked`";
+        "above 0: report a bug with the log event `screening_panicked`";
     "starling_exchange_bytes" Counter "bytes" ["direction"]
         "Anti-entropy traffic",
         "rising quickly without writes: two nodes are not converging";
