@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use automerge::ObjId;
 
 use crate::base::id::Actor;
-use crate::document::conflicts::DeletionConflict;
+use crate::document::conflicts::{DeletionConflict, hidden};
 use crate::document::index::{Clock, Effect, OpRef, Place};
 use crate::document::merge::Scope;
 use crate::document::read::{Crashed, Entry, Node, View};
@@ -19,6 +19,8 @@ pub(super) struct Shown {
     beside_counters: Vec<(u64, Actor)>,
     /// True if a field has only hidden values. A later write would name them, so its name would have to stay.
     has_hidden_field: bool,
+    /// True if a conflict lists a value that was deleted with its document, which a concurrent edit has brought back.
+    has_deleted_rival: bool,
 }
 
 impl Shown {
@@ -29,7 +31,7 @@ impl Shown {
             shown.node(view, &view.root().node, true)?;
             Ok(!view.scope.is_deleted && DeletionConflict::find(view.scope).is_none())
         });
-        (is_settled.ok()? && !shown.has_hidden_field).then_some(shown)
+        (is_settled.ok()? && !shown.has_hidden_field && !shown.has_deleted_rival).then_some(shown)
     }
 
     /// The spared operations of a later snapshot, in which `past` is the version.
@@ -89,6 +91,13 @@ impl Shown {
     ) -> Result<(), Crashed> {
         let scope = view.scope;
         let id = |id: &ObjId| scope.op(id).map(|op| scope.index.id(op));
+        if is_visible && !entry.rivals.is_empty() {
+            let is_deleted =
+                |op| scope.index.deletions().any(|deletion| scope.has_seen(deletion, scope.change(op)));
+            let listed = hidden(view, entry)?;
+            let mut ops = listed.iter().filter_map(|value| scope.index.op_by_id((value.op, value.actor)));
+            self.has_deleted_rival |= ops.any(is_deleted);
+        }
         let rivals = entry.rivals.iter().map(|(node, id)| (node, id, false));
         for (node, value, is_visible) in [(&entry.node, &entry.id, is_visible)].into_iter().chain(rivals) {
             self.values.extend(node.objects().iter().chain([value]).filter_map(id));
