@@ -30,6 +30,8 @@ pub(crate) enum Exception {
     PrunedLateChange,
     /// A revocation also removes the nodes that its member admitted unknown to the revoking node. They must join again.
     RevokedWitness,
+    /// A node that has withdrawn a revoked keeper's prune shows a deleted document, until it has fetched the deletion again.
+    WithdrawnPrune,
 }
 
 /// The exceptions that a run allows for: all, or all but one.

@@ -108,7 +108,12 @@ impl Pruning {
         for ((document, deletion, node), since) in std::mem::take(&mut self.undone) {
             let archive = &fleet.retention.archives[document];
             let change = &archive.changes[deletion];
-            if fleet.is_honest(node) && change.listed.is_none() {
+            let space = fleet.space_id(fleet.name_of(document).as_str());
+            let mut incidents = fleet.retention.incidents.get(&(node, space)).into_iter().flatten();
+            let was_fetching = fleet.exceptions.has(Exception::WithdrawnPrune)
+                && incidents.any(|incident| matches!(incident.kind, IncidentKind::WithdrawnPrune(_)))
+                && archive.views.get(&node).is_none_or(|view| !retention::undoes(archive, view, deletion));
+            if fleet.is_honest(node) && change.listed.is_none() && !was_fetching {
                 let at = formatting::time(since);
                 let words = format!(
                     "showed the document again at {at}, after {}",
