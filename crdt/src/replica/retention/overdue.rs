@@ -38,6 +38,8 @@ pub(crate) struct Overdue {
     /// `None` if it stands for a whole version.
     pub(super) id: Option<ChangeId>,
     pub(super) is_automatic: bool,
+    /// True if it writes an earlier edit again.
+    pub(super) is_reissue: bool,
     /// True if a withdrawn prune took it out of the document, so that a peer may send its changes again.
     pub(super) may_return: bool,
 }
@@ -61,6 +63,7 @@ impl From<&OverdueRecord> for Overdue {
             author: record.author,
             id: (!record.is_replaced_base).then_some(record.id),
             is_automatic: record.is_automatic.is_some(),
+            is_reissue: record.original() != record.change,
             may_return: record.withdrawn_heads.is_some(),
         }
     }

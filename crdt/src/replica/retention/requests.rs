@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::other_keepers::has_departed;
-use super::{Context, Progress, Retention};
+use super::{Context, Overdue, Progress, Retention};
 use crate::base::id::{AuthorKey, DocumentName, StatementId};
 use crate::base::planted::is_planted;
 use crate::charter::{Charter, Right, Role};
@@ -76,11 +76,11 @@ impl Retention {
         names.retain(|name| {
             let arrivals = requests.naming(name).filter_map(|it| self.state.requests.as_ref()?.get(&it.id));
             let since = arrivals.max().copied().unwrap_or(0);
+            // The request lists a change by its actor and number, so it cannot tell which one a re-issue repeats.
+            let is_covered =
+                |edit: &Overdue| edit.is_reissue || edit.id.is_none_or(|id| request.lists(name, id));
             request.documents.contains(&document_key(name))
-                && self
-                    .overdue
-                    .of(Some(name))
-                    .any(|edit| edit.commit >= since && edit.id.is_none_or(|id| request.lists(name, id)))
+                && self.overdue.of(Some(name)).any(|edit| edit.commit >= since && is_covered(edit))
         });
         names
     }
