@@ -54,8 +54,13 @@ impl Request {
 
     /// Returns true if it lists a change that is not among `items`, and no later request has replaced that list.
     pub(crate) fn lists_unknown_change(&self, items: &Items) -> bool {
-        let mut listed = self.shown.iter().filter(|(item, _)| !self.replaced.contains(&key_of(**item)));
-        listed.any(|(item, last)| items.item(*item).is_none_or(|held| held.tip.seq < *last))
+        self.listed().any(|(item, last)| items.item(item).is_none_or(|held| held.tip.seq < last))
+    }
+
+    /// The last change of each item that it lists, except in the documents whose lists a later request has replaced.
+    pub(crate) fn listed(&self) -> impl Iterator<Item = (ItemKey, u64)> {
+        let shown = self.shown.iter().map(|(item, last)| (*item, *last));
+        shown.filter(|(item, _)| !self.replaced.contains(&key_of(*item)))
     }
 }
 

@@ -13,7 +13,6 @@ use crate::checks::fleet::retention::RetentionLog;
 use crate::checks::oracle::archive::{Archive, Changes, Erasure};
 use crate::checks::oracle::contents::Contents;
 use crate::checks::properties::Property;
-use crate::checks::properties::exceptions::Exception;
 use crate::world::disk::rows_of;
 
 /// A shorter value may occur in a hash by chance.
@@ -131,23 +130,20 @@ fn own_strings(fleet: &Fleet<'_>, document: usize) -> BTreeSet<String> {
 }
 
 /// Returns true if a value was current again when the keeper erased: a concurrent edit has brought its document back, or
-/// the write that had replaced it is hidden by a revocation, was discarded, or was lost with a disk. Only in the last two
-/// cases may it be a conflict's hidden value.
+/// the write that had replaced it is hidden by a revocation, was discarded, or was lost with a disk. Only after a discard
+/// may it be a conflict's hidden value.
 fn has_returned(fleet: &Fleet<'_>, node: usize, document: usize, erasure: &Erasure, value: &str) -> bool {
     let archive = &fleet.retention.archives[document];
     let Some(view) = archive.views.get(&node) else { return false };
     let erased = view & &erasure.view;
     let bases = archive.bases.iter().map(|heads| archive.past(heads.iter().copied()));
-    let is_repeated = |number| view.iter().any(|it| archive.changes[*it].repeats.contains(number));
-    let is_gone = |number: &usize| {
-        let change = &archive.changes[*number];
-        change.is_erased || (change.held.is_empty() && fleet.exceptions.has(Exception::EveryCopyLost))
-    };
-    let has_lost_write = erasure.view.difference(view).any(|number| is_gone(number) && !is_repeated(number));
+    let is_repeated = |number: &usize| view.iter().any(|it| archive.changes[*it].repeats.contains(number));
+    let is_discarded = |number: usize| archive.changes[number].is_erased && !is_repeated(&number);
+    let has_discarded = erasure.view.difference(view).copied().any(is_discarded);
     bases.filter(|base| erased.is_subset(base)).map(|base| contents(archive, &base)).any(|contents| {
         let hidden = contents.conflicts.iter().flatten().flat_map(|conflict| &conflict.values);
         let mut hidden = hidden.filter_map(|it| it.value.as_ref()).map(Json::to_text);
-        contents.text().contains(value) || (has_lost_write && hidden.any(|text| text.contains(value)))
+        contents.text().contains(value) || (has_discarded && hidden.any(|text| text.contains(value)))
     })
 }
 

@@ -283,6 +283,7 @@ pub(in crate::replica::retention) fn run_rounds(
     let absent = keeper.absent(now, grace);
 
     let mut documents = BTreeMap::<DocumentKey, Cut>::new();
+    let mut listed = BTreeMap::new();
     let mut rounds = std::mem::take(keeper.rounds());
     let outcome = requests.pending().try_for_each(|request| {
         let Some((round, mark)) =
@@ -305,6 +306,9 @@ pub(in crate::replica::retention) fn run_rounds(
         }
         has_changed |= round.erased.is_none();
         let erased = *round.erased.get_or_insert(node.arrival);
+        for (item, last) in request.listed() {
+            listed.entry(item).and_modify(|known| *known = last.max(*known)).or_insert(last);
+        }
         let left = round.left.as_ref().filter(|(baseline, _)| *baseline == installed).map(|(_, left)| left);
         for document in round.due.insert(left.unwrap_or(&request.documents).clone()).iter() {
             let cut = documents.entry(*document).or_default();
@@ -321,6 +325,6 @@ pub(in crate::replica::retention) fn run_rounds(
             step.transaction.put(Table::Meta, Kind::Keeper.key(context.index, &[]), keeper.record());
         }
     }
-    let erasing = || Erasing { documents, key: ScrubKey([node.random_id(), node.random_id()]) };
+    let erasing = || Erasing { documents, listed, key: ScrubKey([node.random_id(), node.random_id()]) };
     outcome.map(|()| mark.map(|mark| Due { mark, erasing: erasing() }))
 }

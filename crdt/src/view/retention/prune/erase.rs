@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::{Outcome, Prune};
+use crate::base::id::DocumentName;
 use crate::base::planted::is_planted;
-use crate::document::{ScrubKey, Unscrubbed};
-use crate::history::{Outline, Source};
+use crate::document::{Document, ScrubKey, Unscrubbed};
+use crate::history::{Frontier, ItemKey, Outline, Source};
 use crate::store::StoreError;
 use crate::store::retention::DormantRecord;
 use crate::view::retention::prefix::Prefix;
@@ -14,7 +15,20 @@ use crate::view::retention::{DocumentKey, document_key};
 #[derive(Clone, Debug)]
 pub(crate) struct Erasing {
     pub(crate) documents: BTreeMap<DocumentKey, Cut>,
+    /// The last change of each item that the requests list.
+    pub(crate) listed: BTreeMap<ItemKey, u64>,
     pub(crate) key: ScrubKey,
+}
+
+impl Erasing {
+    /// Returns true if a version of a document has every change that the requests list for it.
+    fn is_covered_by(&self, name: &DocumentName, tips: &Frontier) -> bool {
+        let held = BTreeMap::from_iter(tips.iter().map(|(actor, tip)| (ItemKey::of(name, *actor), tip.seq)));
+        let first = ItemKey::range_of(name).0;
+        let mut listed =
+            self.listed.range(first..).take_while(|(item, _)| item.document() == first.document());
+        listed.all(|(item, last)| held.get(item) >= Some(last))
+    }
 }
 
 /// The extent of one document's erasure, by arrival numbers.
@@ -39,7 +53,7 @@ impl Prune {
         let Some(erasing) = &self.erasing else { return Ok(None) };
         let key = document_key(source.name);
         let Some(cut) = erasing.documents.get(&key) else { return Ok(None) };
-        let (outcome, obstacle) = match self.erase_at(source, outline, *cut, erasing.key) {
+        let (outcome, obstacle) = match self.erase_at(source, outline, *cut, erasing) {
             Err(StoreError::Corrupt(_)) => (None, Some(Unscrubbed::Unsettled)),
             result => result?,
         };
@@ -52,7 +66,7 @@ impl Prune {
         source: Source<'_>,
         outline: Option<&Outline>,
         cut: Cut,
-        key: ScrubKey,
+        erasing: &Erasing,
     ) -> Result<(Option<Outcome>, Option<Unscrubbed>), StoreError> {
         let frontier = source.frontier()?;
         let select = |arrival| {
@@ -78,9 +92,13 @@ impl Prune {
         };
         let all = replay(&prefix, &prefix.later)?;
         let earlier = (erased.changes < prefix.changes).then(|| replay(&erased, &[])).transpose()?;
-        let scrubbed = match all.poison.is_empty() {
+        let version = &earlier.as_ref().unwrap_or(&all).snapshot;
+        // The scrub spares hidden values. A listed change that was revoked or lost may have settled or replaced one.
+        let has_conflicts = || Document::restore(version).is_none_or(|it| it.conflicts() != Ok(Vec::new()));
+        let is_settled = erasing.is_covered_by(source.name, &erased.tips) || !has_conflicts();
+        let scrubbed = match all.poison.is_empty() && is_settled {
             true if is_planted("erase-without-scrub") => Ok(all.snapshot),
-            true => all.snapshot.scrub(&earlier.as_ref().unwrap_or(&all).snapshot, &prefix.later, key),
+            true => all.snapshot.scrub(version, &prefix.later, erasing.key),
             false => Err(Unscrubbed::Unsettled),
         };
         Ok(match scrubbed {
