@@ -62,6 +62,7 @@ pub use interface::options::Options;
 pub use interface::output::*;
 pub use interface::part::Part;
 pub use interface::recovery::{Affected, AwaitedSync, Incident, IncidentKind, Recovery};
+pub use interface::refusal::*;
 pub use interface::request::{Confirmation, LocalRequest, Nodes, WriteOptions, WriteRequest};
 pub use interface::request::{OwnWrites, Subject, WaitRequest};
 pub use interface::retention::{ErasureStatus, PendingErasure, Prune, RetentionStatus, Usage};

@@ -45,8 +45,8 @@ pub(crate) fn repair(store: &mut RedbStore, directory: &Path) -> Result<(Report,
     let reader = store.reader();
     let outcome = starling_crdt::admin::verify::repair(reader.as_ref(), &mut |wrong| {
         // Make the rows durable in the aside file before removing them from the store.
-        aside.keep(&wrong.mend.aside)?;
-        store.commit(&wrong.mend.batch)
+        aside.keep(&wrong.repair.aside)?;
+        store.commit(&wrong.repair.batch)
     });
     let report = outcome.map_err(|error| {
         let what = "the repair stopped early; completed repairs are kept";

@@ -162,7 +162,7 @@ pub struct Fault {
     /// The changes lost.
     pub losses: Vec<Loss>,
     /// The repair, as far as one is possible.
-    pub mend: Repair,
+    pub repair: Repair,
 }
 
 impl Fault {
@@ -177,13 +177,13 @@ impl Fault {
 /// reported.
 pub type Repairer<'m> = &'m mut dyn FnMut(&mut Fault) -> Result<(), StoreError>;
 
-/// Repairs a store that nothing else writes to. `mend` must commit, and `store` must show those commits. Returns the
+/// Repairs a store that nothing else writes to. `repairer` must commit, and `store` must show those commits. Returns the
 /// first pass's report.
 ///
 /// # Errors
 /// As [`verify`]. Repairs already committed remain.
-pub fn repair(store: &dyn StoreRead, mend: Repairer<'_>) -> Result<Report, StoreError> {
-    repeated(|| verify(store, Some(mend)))
+pub fn repair(store: &dyn StoreRead, repairer: Repairer<'_>) -> Result<Report, StoreError> {
+    repeated(|| verify(store, Some(repairer)))
 }
 
 /// Repeats `pass` until nothing repairable is left, at most `REPAIR_PASSES` times. Returns the first report.
@@ -198,12 +198,12 @@ fn repeated(mut pass: impl FnMut() -> Result<Report, StoreError>) -> Result<Repo
     Ok(first)
 }
 
-/// Verifies a store. If `mend` is given, it is called for each repairable part.
+/// Verifies a store. If `repairer` is given, it is called for each repairable part.
 ///
 /// # Errors
-/// [`StoreError`] if the disk or `mend` fails. Damaged bytes are findings, not errors.
-pub fn verify(store: &dyn StoreRead, mend: Option<Repairer<'_>>) -> Result<Report, StoreError> {
-    let mut verifier = Verifier { store, mend, report: Report::default(), meta: MetaRecord::default() };
+/// [`StoreError`] if the disk or `repairer` fails. Damaged bytes are findings, not errors.
+pub fn verify(store: &dyn StoreRead, repairer: Option<Repairer<'_>>) -> Result<Report, StoreError> {
+    let mut verifier = Verifier { store, repairer, report: Report::default(), meta: MetaRecord::default() };
     verifier.meta()?;
     let spaces = verifier.spaces()?;
     let mut numbers = BTreeSet::new();
@@ -218,7 +218,7 @@ pub fn verify(store: &dyn StoreRead, mend: Option<Repairer<'_>>) -> Result<Repor
 
 struct Verifier<'s, 'm> {
     store: &'s dyn StoreRead,
-    mend: Option<Repairer<'m>>,
+    repairer: Option<Repairer<'m>>,
     report: Report,
     meta: MetaRecord,
 }
@@ -237,11 +237,11 @@ impl Verifier<'_, '_> {
 
     /// Passes the damage to the repair callback, if there is one, and adds it to the report.
     fn repair_and_report(&mut self, mut wrong: Fault) -> Result<(), StoreError> {
-        if let Some(callback) = &mut self.mend
-            && !wrong.mend.batch.is_empty()
+        if let Some(callback) = &mut self.repairer
+            && !wrong.repair.batch.is_empty()
         {
             callback(&mut wrong)?;
-            self.report.aside += wrong.mend.aside.len() as u64;
+            self.report.aside += wrong.repair.aside.len() as u64;
         }
         wrong.findings.into_iter().for_each(|finding| self.report.add_finding(finding));
         wrong.losses.into_iter().for_each(|loss| self.report.add_loss(loss));
@@ -266,7 +266,7 @@ impl Verifier<'_, '_> {
         }
         let mut wrong = Fault::default();
         wrong.add_finding("meta", format!("the store's counters: {what}"));
-        wrong.mend.put(Table::Meta, META_KEY.to_vec(), &self.meta);
+        wrong.repair.put(Table::Meta, META_KEY.to_vec(), &self.meta);
         self.repair_and_report(wrong)
     }
 

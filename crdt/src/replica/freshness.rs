@@ -18,7 +18,7 @@ mod claim;
 pub(crate) mod fetching;
 mod guard;
 mod join;
-pub(crate) mod kept_out;
+pub(crate) mod over_quota;
 mod state;
 pub(crate) mod sums;
 pub(super) mod tick;

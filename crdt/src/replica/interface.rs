@@ -1,7 +1,7 @@
 //! The replica's inputs, outputs and settings.
 //!
-//! `input` holds the inputs of a step, `request` the local requests among them, and `output` the outputs, replies and
-//! refusals. The other modules hold queries and reports.
+//! `input` holds the inputs of a step, `request` the local requests among them, `output` the outputs and replies, and
+//! `refusal` the failures of requests. The other modules hold queries and reports.
 
 pub(crate) mod check;
 pub(super) mod comparison;
@@ -12,6 +12,7 @@ pub(super) mod options;
 pub(super) mod output;
 pub(crate) mod part;
 pub(super) mod recovery;
+pub(super) mod refusal;
 pub(crate) mod request;
 pub(super) mod retention;
 pub(crate) mod selection;

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use super::documents::cache::Documents;
 use super::interface::options::Options;
-use super::interface::output::Refusal;
 use super::interface::recovery::{Incident, IncidentKind, Recovery};
+use super::interface::refusal::Refusal;
 use super::interface::selection::{Selected, Selection};
 use super::interface::status::{
     ConnectionReport, LastHeartbeat, MemberReport, PeerReport, SpaceReport, Status,

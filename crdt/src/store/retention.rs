@@ -39,7 +39,7 @@ pub(crate) enum Kind {
     /// The last commit whose entry in the change feed was pruned.
     FeedStart = 9,
     /// The first half of an item key: a change to that document that the quota kept out.
-    KeptOut = 10,
+    OverQuota = 10,
 }
 
 /// The end of the name of each document that records decisions about overdue edits.

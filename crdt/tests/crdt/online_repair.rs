@@ -35,7 +35,7 @@ fn repair(mesh: &mut Mesh, space: SpaceId, meanwhile: &dyn Fn(&mut Mesh, usize))
                 aside.borrow_mut().extend_from_slice(rows);
                 Ok(())
             },
-            mend: &mut |damage, kept| {
+            repairer: &mut |damage, kept| {
                 let mut mesh = mesh.borrow_mut();
                 *asked.borrow_mut() += 1;
                 meanwhile(&mut mesh, *asked.borrow());

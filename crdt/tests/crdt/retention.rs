@@ -442,11 +442,11 @@ fn a_damaged_base_is_fetched_again_after_a_repair() {
     mesh.nodes[1].damage(table, key.to_vec());
 
     let mut repairs = starling_crdt::store::WriteBatch::default();
-    let mut mend = |wrong: &mut starling_crdt::admin::verify::Fault| {
-        repairs.absorb(&wrong.mend.batch);
+    let mut repairer = |wrong: &mut starling_crdt::admin::verify::Fault| {
+        repairs.absorb(&wrong.repair.batch);
         Ok(())
     };
-    let report = starling_crdt::admin::verify::verify(mesh.nodes[1].store(), Some(&mut mend)).unwrap();
+    let report = starling_crdt::admin::verify::verify(mesh.nodes[1].store(), Some(&mut repairer)).unwrap();
     assert_eq!(report.findings[0].code, "base");
     mesh.nodes[1].commit(&repairs);
     mesh.restart(1);

@@ -88,12 +88,12 @@ fn what_waits_is_counted_once_whatever_becomes_of_it() {
     let report = verify(
         snapshot.as_ref(),
         Some(&mut |wrong| {
-            repairs.push(wrong.mend.batch.clone());
+            repairs.push(wrong.repair.batch.clone());
             Ok(())
         }),
     );
     assert!(report.unwrap().is_sound());
-    repairs.iter().for_each(|mend| mesh.nodes[0].commit(mend));
+    repairs.iter().for_each(|repair| mesh.nodes[0].commit(repair));
     assert_eq!(rows(&mesh, Table::Documents), documents);
     mesh.restart(0);
     assert_eq!(counted_and_stored(&mut mesh, space), (half, half));

@@ -17,8 +17,8 @@ fn repair_store(mesh: &mut Mesh, index: usize) -> (Report, Vec<Aside>) {
     let report = verify(
         snapshot.as_ref(),
         Some(&mut |wrong| {
-            aside.append(&mut wrong.mend.aside.clone());
-            batches.push(wrong.mend.batch.clone());
+            aside.append(&mut wrong.repair.aside.clone());
+            batches.push(wrong.repair.batch.clone());
             Ok(())
         }),
     );

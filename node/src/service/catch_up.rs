@@ -72,7 +72,7 @@ async fn catch_up(node: &Backend, started: Instant) {
                 match result {
                     Ok(Reply::Checked(Ok(()))) => _ = passed.insert(space),
                     Ok(Reply::Checked(Err(Shortfall::Unanswered(_)))) | Err(_) => is_owed = true,
-                    Ok(Reply::Checked(Err(Shortfall::KeptOut))) if status.peers > 0 => is_owed = true,
+                    Ok(Reply::Checked(Err(Shortfall::OverQuota))) if status.peers > 0 => is_owed = true,
                     // Every connected member has answered, if there is one.
                     Ok(_) => {}
                 }

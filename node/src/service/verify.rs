@@ -60,7 +60,7 @@ fn repair(node: &Backend, spaces: &[SpaceId]) -> Result<Repaired, ServiceError> 
         Running {
             snapshot: &|| node.store().snapshot(),
             keep: &mut |rows| aside.keep(rows),
-            mend: &mut |damage, kept| ask(node, damage, kept, &mut refusal),
+            repairer: &mut |damage, kept| ask(node, damage, kept, &mut refusal),
         },
     );
     let report = repaired.map_err(|error| refusal.unwrap_or_else(|| unreadable(error)))?;

@@ -101,7 +101,7 @@ impl Worker {
                 }
             }
         };
-        let thread = thread::Builder::new().name("store-takeover".to_owned()).spawn(work)?;
+        let thread = thread::Builder::new().name("store-checkpoint".to_owned()).spawn(work)?;
         Ok(Self { work_sender: Some(work_sender), done, thread: Some(thread) })
     }
 }

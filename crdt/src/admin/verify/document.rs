@@ -120,7 +120,7 @@ impl<'c> DocumentCheck<'c> {
         self.result.deltas = row_count;
         for (key, value, what) in bad {
             self.add_finding("delta", what);
-            self.result.wrong.mend.set_aside(Table::Deltas, &key, &value);
+            self.result.wrong.repair.set_aside(Table::Deltas, &key, &value);
         }
         let last = valid.iter().map(|valid: &ValidDelta| valid.stored.arrival).max().unwrap_or(0);
         self.result.arrival = last;
@@ -130,7 +130,7 @@ impl<'c> DocumentCheck<'c> {
                 format!("a delta has arrival number {last}, beyond the store's counter"),
             );
             let counted = MetaRecord { arrival: last, ..meta };
-            self.result.wrong.mend.put(Table::Meta, crate::store::tables::META_KEY.to_vec(), &counted);
+            self.result.wrong.repair.put(Table::Meta, crate::store::tables::META_KEY.to_vec(), &counted);
         }
         self.valid = valid;
         Ok(())
@@ -180,7 +180,7 @@ impl<'c> DocumentCheck<'c> {
             let admitted = leading.count() as u64;
             if admitted < valid.stored.admitted {
                 valid.stored.admitted = admitted;
-                self.result.wrong.mend.put(Table::Deltas, valid.key.clone(), &valid.stored);
+                self.result.wrong.repair.put(Table::Deltas, valid.key.clone(), &valid.stored);
             }
         }
     }
@@ -235,8 +235,8 @@ impl<'c> DocumentCheck<'c> {
         }
         let key = self.space.index.actor_rows(&self.name, actor);
         match tip {
-            Some(tip) => self.result.wrong.mend.put(Table::Frontiers, key, &tip),
-            None => self.result.wrong.mend.batch.remove(Table::Frontiers, key),
+            Some(tip) => self.result.wrong.repair.put(Table::Frontiers, key, &tip),
+            None => self.result.wrong.repair.batch.remove(Table::Frontiers, key),
         }
     }
 
@@ -265,11 +265,11 @@ impl<'c> DocumentCheck<'c> {
                     hashes.insert(hash);
                     let reason = "its reason was lost with a damaged row".to_owned();
                     let row = QuarantineRecord { reason, code: None, since: None, rules: None };
-                    self.result.wrong.mend.put(Table::Quarantine, key, &row);
+                    self.result.wrong.repair.put(Table::Quarantine, key, &row);
                 }
                 None => {
                     self.add_finding("quarantine", "a quarantined change is missing from history");
-                    self.result.wrong.mend.set_aside(Table::Quarantine, &key, &value);
+                    self.result.wrong.repair.set_aside(Table::Quarantine, &key, &value);
                 }
             }
         }
@@ -281,7 +281,7 @@ impl<'c> DocumentCheck<'c> {
                 );
                 let row = QuarantineRecord::of_descendant(None);
                 let key = self.space.index.quarantined(&self.name, hash);
-                self.result.wrong.mend.put(Table::Quarantine, key, &row);
+                self.result.wrong.repair.put(Table::Quarantine, key, &row);
             }
         }
         Ok(())
@@ -298,7 +298,7 @@ impl<'c> DocumentCheck<'c> {
         })?;
         for (key, value) in damaged {
             self.add_finding("fork", "a fork proof is invalid");
-            self.result.wrong.mend.set_aside(Table::Forks, &key, &value);
+            self.result.wrong.repair.set_aside(Table::Forks, &key, &value);
         }
         Ok(())
     }
@@ -344,17 +344,17 @@ impl<'c> DocumentCheck<'c> {
             {
                 self.add_finding("document", record_fault(&old, expected.as_ref()));
             }
-            self.result.wrong.mend.batch.remove(Table::Meta, Catalog(index).totals_key());
+            self.result.wrong.repair.batch.remove(Table::Meta, Catalog(index).totals_key());
             match &expected {
-                Some(expected) => self.result.wrong.mend.put(Table::Documents, key, expected),
-                None => self.result.wrong.mend.batch.remove(Table::Documents, key),
+                Some(expected) => self.result.wrong.repair.put(Table::Documents, key, expected),
+                None => self.result.wrong.repair.batch.remove(Table::Documents, key),
             }
         }
         if let Some(expected) = &expected {
             let place = index.changed(expected.commit, &self.name);
             if store.value(Table::Changed, &place)?.is_none() {
                 self.add_finding("order", "the document is missing from the change index");
-                self.result.wrong.mend.put(Table::Changed, place, &());
+                self.result.wrong.repair.put(Table::Changed, place, &());
             }
         }
         self.result.record = expected;

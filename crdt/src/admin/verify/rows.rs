@@ -164,7 +164,7 @@ pub(super) fn check_independent_rows(verifier: &mut Verifier<'_, '_>) -> Result<
     walk_prefix(verifier.store, Table::Requests, &[], |key, value| {
         if let Err(error) = record::<RequestRecord>(value, "request record") {
             wrong.add_finding("request", format!("a stored request ID: {error}"));
-            wrong.mend.set_aside(Table::Requests, key, value);
+            wrong.repair.set_aside(Table::Requests, key, value);
         }
         Ok(())
     })?;
@@ -172,7 +172,7 @@ pub(super) fn check_independent_rows(verifier: &mut Verifier<'_, '_>) -> Result<
         let read = record::<PeerRecord>(value, "peer record");
         if AuthorKey::from_slice(key).is_none() || read.is_err() {
             wrong.add_finding("peer", "a known peer cannot be read");
-            wrong.mend.set_aside(Table::Peers, key, value);
+            wrong.repair.set_aside(Table::Peers, key, value);
         }
         Ok(())
     })?;
@@ -180,7 +180,7 @@ pub(super) fn check_independent_rows(verifier: &mut Verifier<'_, '_>) -> Result<
         let member = key.get(4..).and_then(AuthorKey::from_slice);
         if member.is_none() || record::<StoredMember>(value, "sighting record").is_err() {
             wrong.add_finding("sighting", "a member's last-seen record cannot be read");
-            wrong.mend.set_aside(Table::Sightings, key, value);
+            wrong.repair.set_aside(Table::Sightings, key, value);
         }
         Ok(())
     })?;

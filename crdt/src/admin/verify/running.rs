@@ -73,7 +73,7 @@ pub struct Running<'r> {
     /// Saves rows elsewhere. They must be durable when it returns.
     pub keep: &'r mut dyn FnMut(&[Aside]) -> Result<(), StoreError>,
     /// Sends a repair request to the replica.
-    pub mend: &'r mut RepairRequester<'r>,
+    pub repairer: &'r mut RepairRequester<'r>,
 }
 
 /// Repairs the store of a running replica that holds `spaces`. Returns the first pass's report.
@@ -85,7 +85,7 @@ pub fn repair_running(spaces: &[SpaceId], mut running: Running<'_>) -> Result<Re
     // has write permission.
     let mut charter_findings = Vec::new();
     for space in spaces {
-        charter_findings.extend((running.mend)(Damage::Charter(*space), BTreeSet::new())?.findings);
+        charter_findings.extend((running.repairer)(Damage::Charter(*space), BTreeSet::new())?.findings);
     }
     let mut report = repeated(|| {
         let snapshot = (running.snapshot)()?;
@@ -99,7 +99,7 @@ impl Running<'_> {
     fn repair(&mut self, wrong: &mut Fault) -> Result<(), StoreError> {
         match wrong.document.clone() {
             Some((space, document)) => self.document(wrong, space, document),
-            None => self.rows(&wrong.mend.aside),
+            None => self.rows(&wrong.repair.aside),
         }
     }
 
@@ -107,7 +107,7 @@ impl Running<'_> {
         for page in rows.chunks(ROWS_REPAIRED_MAX) {
             (self.keep)(page)?;
             let names = page.iter().map(|row| (row.table, row.key.clone())).collect();
-            (self.mend)(Damage::Rows(names), page.iter().map(Aside::digest).collect())?;
+            (self.repairer)(Damage::Rows(names), page.iter().map(Aside::digest).collect())?;
         }
         Ok(())
     }
@@ -122,7 +122,7 @@ impl Running<'_> {
         let mut saved_digests = BTreeSet::new();
         *wrong = Fault { document: wrong.document.take(), ..Fault::default() };
         for _ in 0..REPAIR_TRIES_MAX {
-            let response = (self.mend)(Damage::Document(space, document.clone()), saved_digests.clone());
+            let response = (self.repairer)(Damage::Document(space, document.clone()), saved_digests.clone());
             let Repaired { findings, losses, keep } = match response {
                 Err(error @ StoreError::Corrupt(_)) => Repaired {
                     findings: vec![Finding::unreadable(space, document.clone(), &error)],
@@ -137,7 +137,7 @@ impl Running<'_> {
             }
             (self.keep)(&keep)?;
             saved_digests.extend(keep.iter().map(Aside::digest));
-            wrong.mend.aside.extend(keep);
+            wrong.repair.aside.extend(keep);
         }
         Ok(())
     }

@@ -73,11 +73,11 @@ impl SpaceCheck {
                         "statement",
                         format!("statement {} is stored under the wrong key", statement.id()),
                     );
-                    self.wrong.mend.set_aside(Table::Statements, &key, &value);
+                    self.wrong.repair.set_aside(Table::Statements, &key, &value);
                 }
                 Err(error) => {
                     self.add_finding("statement", format!("a statement cannot be read: {error}"));
-                    self.wrong.mend.set_aside(Table::Statements, &key, &value);
+                    self.wrong.repair.set_aside(Table::Statements, &key, &value);
                 }
             }
         }
@@ -90,7 +90,7 @@ impl SpaceCheck {
                 self.charter.statement(id).is_some() || self.charter.void().any(|(void, _)| void == id);
             if !known {
                 self.add_finding("statement", format!("statement {id} depends on missing statements"));
-                self.wrong.mend.set_aside(Table::Statements, &key, &value);
+                self.wrong.repair.set_aside(Table::Statements, &key, &value);
             }
         }
         Ok(())
@@ -116,7 +116,7 @@ impl SpaceCheck {
         for (actor, key, value) in damaged {
             let actor = actor.map_or_else(|| "nobody".to_owned(), |actor| actor.to_string());
             self.add_finding("incarnation", format!("the incarnation of actor {actor} cannot be read"));
-            self.wrong.mend.set_aside(Table::Incarnations, &key, &value);
+            self.wrong.repair.set_aside(Table::Incarnations, &key, &value);
         }
         Ok(())
     }
@@ -124,7 +124,7 @@ impl SpaceCheck {
     /// Reports and sets aside a row whose key names no document.
     pub(super) fn malformed_key(&mut self, table: Table, key: &[u8], value: &[u8]) {
         self.add_finding("key", format!("a key in the table {} is malformed", table.name()));
-        self.wrong.mend.set_aside(table, key, value);
+        self.wrong.repair.set_aside(table, key, value);
     }
 
     /// Checks that each change feed row matches its document's last commit.
@@ -143,7 +143,7 @@ impl SpaceCheck {
         })?;
         for (key, value) in stale {
             self.add_finding("order", "a change index entry does not match any document's last change");
-            self.wrong.mend.set_aside(Table::Changed, &key, &value);
+            self.wrong.repair.set_aside(Table::Changed, &key, &value);
         }
         Ok(())
     }

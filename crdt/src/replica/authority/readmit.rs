@@ -15,7 +15,7 @@ use crate::history::chunk::DELETION_MESSAGE;
 use crate::replica::authority::forks::reissue_readmitted;
 use crate::replica::authority::review::review;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::retention::readmit_overdue;
 use crate::replica::state::step::Step;
 use crate::store::tables::QuarantineRecord;

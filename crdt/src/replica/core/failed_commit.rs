@@ -11,7 +11,8 @@ use crate::base::time::Moment;
 use crate::protocol::gossip::{ValidatedDelta, ValidatedFrame};
 use crate::replica::Replica;
 use crate::replica::interface::input::Input;
-use crate::replica::interface::output::{LogEvent, Output, Refusal, Verdict};
+use crate::replica::interface::output::{LogEvent, Output, Verdict};
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::interface::request::LocalRequest;
 use crate::store::{Store, StoreError, WriteBatch};
 

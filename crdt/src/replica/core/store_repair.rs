@@ -12,7 +12,8 @@ use crate::admin::verify::{Aside, AsideDigest, Authors, Checked, Damage, Documen
 use crate::base::id::{Actor, AuthorKey, DocumentName, SpaceId, StatementId};
 use crate::history::incarnation::VerifiedIncarnation;
 use crate::history::{ItemKey, frontier};
-use crate::replica::interface::output::{Refusal, Reply};
+use crate::replica::interface::output::Reply;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::state::step::Step;
 use crate::store::tables::{
     DocumentRecord, META_KEY, MetaRecord, SpaceIndex, SpaceRecord, changed_key, delta_key, record,
@@ -178,8 +179,8 @@ impl Core {
         let meta = MetaRecord { commit: step.commit, arrival: self.arrival, checked: 0 };
         let checked = DocumentCheck::new(&authors, document.clone()).run(&step.transaction, meta)?;
         let is_missing = |row: &&Aside| !saved_rows.contains(&row.digest());
-        let keep: Vec<Aside> = checked.wrong.mend.aside.iter().filter(is_missing).cloned().collect();
-        if !keep.is_empty() || checked.wrong.mend.batch.is_empty() {
+        let keep: Vec<Aside> = checked.wrong.repair.aside.iter().filter(is_missing).cloned().collect();
+        if !keep.is_empty() || checked.wrong.repair.batch.is_empty() {
             return Ok(Repaired { findings, losses: Vec::new(), keep });
         }
         findings.extend_from_slice(&checked.wrong.findings);
@@ -197,7 +198,7 @@ impl Core {
         checked: Checked,
     ) -> Result<(), Refusal> {
         let Checked { arrival, record, wrong, .. } = checked;
-        for (table, key, value) in wrong.mend.batch.iter() {
+        for (table, key, value) in wrong.repair.batch.iter() {
             match (table, value) {
                 (Table::Meta, None) if key.starts_with(cache::PREFIX) => {
                     step.transaction.remove(table, key.to_vec())
@@ -228,7 +229,7 @@ impl Core {
             space.own = None;
         }
         space.items.replace(document, &tips);
-        let proofs = wrong.mend.aside.iter().filter(|row| row.table == Table::Forks);
+        let proofs = wrong.repair.aside.iter().filter(|row| row.table == Table::Forks);
         for (actor, _) in proofs.clone().filter_map(|row| delta_key(&row.key)) {
             space.forks.remove_cut(document, actor);
         }

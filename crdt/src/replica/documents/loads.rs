@@ -5,7 +5,7 @@
 pub(crate) mod job;
 pub(crate) mod queue;
 
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 
 /// Failure of a write, or of the load that it needs.
 #[derive(PartialEq, Eq, Debug)]

@@ -27,7 +27,7 @@ pub(super) struct Situation {
     pub(super) state: CopyState,
     /// The age of the last confirmation by the wall clock, which also runs while a laptop is suspended.
     pub(super) age: Option<Duration>,
-    pub(super) has_kept_out: bool,
+    pub(super) is_over_quota: bool,
     /// True if the node is the only member, and no seed can lead to another.
     pub(super) is_sole: bool,
     /// The members that a waiting copy has not been compared with; empty while a seed is missing.
@@ -140,7 +140,7 @@ impl Check {
         let result = self.judge(situation);
         let due = match &result {
             _ if self.request.is_instant => now,
-            Ok(()) | Err(Shortfall::KeptOut) if self.unanswered.is_empty() => self.connected_by(situation),
+            Ok(()) | Err(Shortfall::OverQuota) if self.unanswered.is_empty() => self.connected_by(situation),
             Err(Shortfall::Unanswered(keys)) if keys.iter().any(|key| situation.connected.contains(key)) => {
                 self.began + ANSWER_TIME
             }
@@ -171,12 +171,12 @@ impl Check {
             _ if !unanswered.is_empty() => Err(Shortfall::Unanswered(unanswered)),
             CopyState::Waiting(_) if !awaits_only_revoked => Err(Shortfall::Waiting),
             _ if self.lacks_named_answer() && !self.blocked.is_disjoint(one_of) => Err(blocked()),
-            _ if self.lacks_named_answer() && self.is_partial => Err(Shortfall::KeptOut),
+            _ if self.lacks_named_answer() && self.is_partial => Err(Shortfall::OverQuota),
             _ if self.lacks_named_answer() => Err(Shortfall::Unreachable),
             _ if *need == Need::Synced || situation.is_sole => Ok(()),
             _ if !(self.is_confirmed || (*need == Need::Recent && is_recent)) => Err(Shortfall::Unconfirmed),
             _ if !self.blocked.is_empty() => Err(blocked()),
-            _ if self.is_partial || situation.has_kept_out => Err(Shortfall::KeptOut),
+            _ if self.is_partial || situation.is_over_quota => Err(Shortfall::OverQuota),
             _ => Ok(()),
         }
     }

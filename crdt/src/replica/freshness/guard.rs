@@ -79,7 +79,7 @@ impl Guard {
                     return false;
                 }
                 // Expiry skips the documents whose changes could not be stored.
-                (None, Some(Ok(()) | Err(Shortfall::KeptOut))) => {
+                (None, Some(Ok(()) | Err(Shortfall::OverQuota))) => {
                     self.passed = Some(std::mem::take(check));
                     self.silent.clear();
                     may_expire = true;

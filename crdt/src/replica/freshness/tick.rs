@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::check::Situation;
 use super::state::Event;
-use super::{Answer, fetching, is_closed, join, kept_out};
+use super::{Answer, fetching, is_closed, join, over_quota};
 use crate::base::id::{AuthorKey, SpaceId};
 use crate::base::time::{Moment, Now};
 use crate::protocol::membership::State;
@@ -24,7 +24,7 @@ impl Space {
     /// confirms the copy.
     fn on_answer(&mut self, step: &mut Step<'_>, peer: AuthorKey, answer: &Answer) {
         let wanted = answer.wanted.iter().flatten().copied();
-        let unfetched = Vec::from_iter(wanted.filter(|change| kept_out::lacks(&self.items, *change)));
+        let unfetched = Vec::from_iter(wanted.filter(|change| over_quota::lacks(&self.items, *change)));
         let ahead = BTreeSet::from_iter(unfetched.iter().map(|(item, _)| item.document()));
         // A stalled session compares nothing, so its difference remains too.
         let is_blocked = !answer.is_partial
@@ -32,7 +32,7 @@ impl Space {
             && !self.retention.shares_baseline_with(peer);
         self.freshness.guard.checks().for_each(|check| check.on_answer(peer, answer, &ahead, is_blocked));
         if answer.wanted.is_some() {
-            self.review_kept_out(step, peer, answer.began, &ahead);
+            self.review_over_quota(step, peer, answer.began, &ahead);
         }
         if let Some(figure) = answer.lag {
             self.presence.update_lag(peer, |lag| {
@@ -109,7 +109,7 @@ impl Space {
         Situation {
             state: freshness.copy.state,
             age: freshness.copy.confirmed.map(|(_, time)| Duration::from_millis(now.wall.0.abs_diff(time.0))),
-            has_kept_out: !self.kept_out.is_empty(),
+            is_over_quota: !self.over_quota.is_empty(),
             is_sole: is_closed(charter, own)
                 || (!seeds.has_other
                     && presence.member_count() == 0

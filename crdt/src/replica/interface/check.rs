@@ -68,7 +68,7 @@ pub enum Shortfall {
     /// These members have another baseline, and changes that this node therefore cannot store.
     OtherBaseline(Vec<AuthorKey>),
     /// The quota has kept out changes.
-    KeptOut,
+    OverQuota,
     /// No confirmation is recent enough.
     Unconfirmed,
 }

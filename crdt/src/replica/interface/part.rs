@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::input::Write;
-use super::output::Refusal;
+use super::refusal::Refusal;
 use crate::document::{Edit, Json};
 
 /// Weight from which a value is worth parsing again.

@@ -25,7 +25,8 @@ use crate::protocol::connect::{
 use crate::protocol::gossip::Refused;
 use crate::protocol::membership::{MemberRecord, Reason, State};
 use crate::protocol::rate_limit::{Offence, Penalty, RateLimited, RateLimiter, Usage};
-use crate::replica::interface::output::{Metric, Output, Refusal, Reply, Verdict};
+use crate::replica::interface::output::{Metric, Output, Reply, Verdict};
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::state::space::Space;
 use crate::replica::state::spaces::Spaces;
 use crate::replica::state::step::Step;

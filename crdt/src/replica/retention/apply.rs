@@ -15,7 +15,7 @@ use crate::document::Annotation;
 use crate::history::{Frontier, Source};
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::{Step, Touch};
 use crate::store::cache::Cache;

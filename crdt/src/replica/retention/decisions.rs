@@ -20,7 +20,7 @@ use crate::document::{OnClash, SavedEdit};
 use crate::history::Source;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::{Refusal, store_error};
+use crate::replica::interface::refusal::{Refusal, store_error};
 use crate::replica::maintenance::background::RetryTimer;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;

@@ -19,7 +19,7 @@ use crate::document::{Annotation, Edit};
 use crate::history::Source;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::store_error;
+use crate::replica::interface::refusal::store_error;
 use crate::replica::maintenance::background::{RetryTimer, run_page};
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
@@ -78,7 +78,7 @@ impl Retention {
 
 /// Returns the expired documents of the next page, unless the pass must wait.
 fn next_page(space: &mut Space, step: &Step<'_>, own: AuthorKey) -> Result<Vec<DocumentName>, StoreError> {
-    let Space { retention, freshness, kept_out, charter, index, .. } = space;
+    let Space { retention, freshness, over_quota, charter, index, .. } = space;
     let now = step.now.monotonic;
     let store = &step.transaction;
     let expiry = &mut retention.expiry;
@@ -109,7 +109,7 @@ fn next_page(space: &mut Space, step: &Step<'_>, own: AuthorKey) -> Result<Vec<D
         && !is_planted("expire-without-sync")
     {
         let Some(checked) = freshness.guard.for_expiry(now, expiry.began) else { return Ok(Vec::new()) };
-        if expired.extract_if(.., |name| !checked.covers(name) || kept_out.contains(name)).count() > 0 {
+        if expired.extract_if(.., |name| !checked.covers(name) || over_quota.contains(name)).count() > 0 {
             expiry.retry.fail(now);
         }
     }

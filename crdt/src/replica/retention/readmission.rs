@@ -21,7 +21,7 @@ use crate::document::{Edit, NewerWrite, OnClash};
 use crate::history::Source;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;

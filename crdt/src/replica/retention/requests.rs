@@ -15,7 +15,7 @@ use crate::document::Pointer;
 use crate::protocol::membership::Presence;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::interface::retention::PendingErasure;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;

@@ -24,7 +24,7 @@ use crate::history::incarnation::VerifiedIncarnation;
 use crate::history::{ItemKey, Items, Source};
 use crate::protocol::sync::retention::ERASED_MAX;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::{Refusal, store_error};
+use crate::replica::interface::refusal::{Refusal, store_error};
 use crate::replica::maintenance::background::run_page;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;

@@ -32,7 +32,7 @@ use crate::replica::authority::gossip_key::GossipKey;
 use crate::replica::authority::review::state::Review;
 use crate::replica::documents::spare_actors::SpareActors;
 use crate::replica::freshness::Freshness;
-use crate::replica::freshness::kept_out::KeptOut;
+use crate::replica::freshness::over_quota::OverQuota;
 use crate::replica::interface::retention::Usage;
 use crate::replica::members::earlier_charters::EarlierCharters;
 use crate::replica::members::leaves::LeafNeighbours;
@@ -59,7 +59,7 @@ pub(crate) struct Space {
     pub(crate) all_spaces: AllSpaces,
     pub(crate) freshness: Freshness,
     /// The documents that are stale on this node because the quota refused their newer changes.
-    pub(crate) kept_out: KeptOut,
+    pub(crate) over_quota: OverQuota,
     pub(crate) retention: Retention,
     pub(crate) topic: Topic,
     /// Shared with the requests that plan statements. An insertion copies it only while one of those runs.
@@ -200,7 +200,7 @@ impl Space {
             ephemeral: EphemeralSecrets::default(),
             all_spaces: AllSpaces::default(),
             freshness: Freshness::new(index, now.monotonic),
-            kept_out: KeptOut::default(),
+            over_quota: OverQuota::default(),
             retention: Retention::default(),
             usage: Usage::default(),
             key: GossipKey::new(key),

@@ -7,7 +7,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::space::Space;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 
 use crate::base::id::{AuthorKey, SpaceId};
 use crate::base::time::Moment;

@@ -24,7 +24,7 @@ impl Freshness<'_> {
         let mut advice = "wait until `starling status` shows a sync with a member";
         let why = match shortfall {
             Shortfall::Waiting => "has not synced since it joined or was restored",
-            Shortfall::KeptOut => "has reached its quota and lacks changes that a member has",
+            Shortfall::OverQuota => "has reached its quota and lacks changes that a member has",
             Shortfall::Unconfirmed if self.of(space).confirmed.is_none() => {
                 "has not synced with a current member since it started"
             }

@@ -93,7 +93,7 @@ fn checkpoint_operations() -> u64 {
     gated.let_all_through();
     let operations = disk.operations() - before;
     gated.open();
-    assert!(operations > 5, "a takeover of {operations} operations");
+    assert!(operations > 5, "a checkpoint of {operations} operations");
     operations
 }
 
@@ -114,7 +114,7 @@ fn commits_continue_during_a_checkpoint_and_reads_see_them_all() {
     commit_all(&mut store, FILL..FILL + 2);
     let during = store.snapshot().unwrap();
     commit_all(&mut store, FILL + 2..2 * FILL);
-    assert_eq!(gated.passed(), 0, "the takeover has not done anything yet");
+    assert_eq!(gated.passed(), 0, "the checkpoint has not done anything yet");
     assert!(rows(&store) == after(2 * FILL));
     assert!(rows(full.as_ref()) == after(FILL) && rows(during.as_ref()) == after(FILL + 2));
     let last = store.last_row(Table::Deltas, KeyRange::ALL).unwrap().unwrap();
@@ -204,7 +204,7 @@ fn an_error_at_any_operation_during_a_checkpoint_costs_only_a_retry() {
 #[test]
 fn the_store_recovers_from_a_failed_checkpoint() {
     for at in 0..checkpoint_operations() {
-        let story = format!("error at operation {at} of the takeover");
+        let story = format!("error at operation {at} of the checkpoint");
         let disk = LossyBackend::new();
         let gated = Gated::on(&disk);
         let mut store = RedbStore::with_backend(gated.clone(), options(Checkpointing::Beside)).unwrap();

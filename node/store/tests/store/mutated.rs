@@ -211,7 +211,7 @@ fn rebuilt(salvage: &Salvage, lived: &Lived) -> Outcome {
     let mut store = MemoryStore::new(life::ID);
     let copied = salvage.copy_into(&mut store).unwrap();
     let reader = store.reader();
-    let repaired = repair(reader.as_ref(), &mut |wrong| store.commit(&wrong.mend.batch)).unwrap();
+    let repaired = repair(reader.as_ref(), &mut |wrong| store.commit(&wrong.repair.batch)).unwrap();
     let after = verify(reader.as_ref(), None).unwrap();
     let left: Vec<_> = after.findings.iter().filter(|finding| finding.mendable).collect();
     assert!(left.is_empty(), "mended, but {left:?} is left of {:?}", repaired.findings);

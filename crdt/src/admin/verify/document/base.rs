@@ -23,7 +23,7 @@ impl DocumentCheck<'_> {
                 let derived = Outline { erasure: outline.erasure, ..base.outline(outline.parts) };
                 if codec::encode(&derived) != row {
                     self.add_finding("base", "the outline of its pruned history does not match its base");
-                    self.result.wrong.mend.put(Table::Meta, key, &derived);
+                    self.result.wrong.repair.put(Table::Meta, key, &derived);
                 }
                 self.history = DocumentHistory::starting_from(Some(&derived));
                 return Ok(());
@@ -37,7 +37,7 @@ impl DocumentCheck<'_> {
             }
             (None, _) => {
                 self.add_finding("base", "the outline of its pruned history cannot be read");
-                self.result.wrong.mend.set_aside(Table::Meta, &key, &row);
+                self.result.wrong.repair.set_aside(Table::Meta, &key, &row);
             }
         }
         self.reinstall();
@@ -45,7 +45,7 @@ impl DocumentCheck<'_> {
     }
 
     fn reinstall(&mut self) {
-        self.result.wrong.mend.batch.put(
+        self.result.wrong.repair.batch.put(
             Table::Meta,
             Kind::Unfinished.key(self.space.index, &[]),
             Vec::new(),

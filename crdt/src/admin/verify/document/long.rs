@@ -79,7 +79,7 @@ impl DocumentCheck<'_> {
         if self.result.wrong.findings.is_empty() {
             for key in (Source { store, space: self.space.index, name: &self.name }).wrong_snapshots()? {
                 self.add_finding("cache", "a cached snapshot differs from history; it will be rebuilt");
-                self.result.wrong.mend.batch.remove(Table::Meta, key);
+                self.result.wrong.repair.batch.remove(Table::Meta, key);
             }
         }
         for kind in Cache::ALL {
@@ -89,7 +89,7 @@ impl DocumentCheck<'_> {
                         "cache",
                         "a cached snapshot or index is damaged; it will be rebuilt from history",
                     );
-                    self.result.wrong.mend.batch.remove(Table::Meta, key);
+                    self.result.wrong.repair.batch.remove(Table::Meta, key);
                 }
             }
         }

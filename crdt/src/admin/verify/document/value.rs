@@ -16,7 +16,7 @@ impl DocumentCheck<'_> {
             self.add_finding("cache", "the cached value differs from history; it will be rebuilt");
         }
         if !self.result.wrong.findings.is_empty() {
-            self.result.wrong.mend.batch.remove(Table::Meta, key);
+            self.result.wrong.repair.batch.remove(Table::Meta, key);
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use crate::base::id::{Actor, ChangeHash, DocumentName};
 use crate::history::{Source, seqs};
 use crate::history::{chunks_up_to, frontier};
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::state::space::Space;
 use crate::replica::state::step::Step;
 use crate::store::Table;

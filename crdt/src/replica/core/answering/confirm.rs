@@ -18,7 +18,8 @@ use crate::protocol::sync::confirm::{
 use crate::protocol::sync::{DocumentHeads, Response};
 use crate::replica::core::{Core, SyncParts};
 use crate::replica::documents::loads::WriteError;
-use crate::replica::interface::output::{LogEvent, Output, Reply, Verdict, store_error};
+use crate::replica::interface::output::{LogEvent, Output, Reply, Verdict};
+use crate::replica::interface::refusal::store_error;
 use crate::replica::state::step::Step;
 use crate::replica::sync::server::{busy, not_admitted};
 use crate::replica::sync::waits::{Departure, Surroundings};

@@ -6,7 +6,7 @@ use crate::replica::core::Core;
 use crate::replica::documents::loads::job::{DocumentLoad, Finished, Outcome, Part, Task};
 use crate::replica::documents::loads::queue::Waiting;
 use crate::replica::interface::load::LoadResult;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::state::step::Step;
 use crate::store::StoreError;
 use crate::view::{Effort, Size, WriterView};

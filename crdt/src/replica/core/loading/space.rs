@@ -8,7 +8,7 @@ use crate::base::time::Now;
 use crate::charter::{Charter, Genesis};
 use crate::history::{Source, Summary};
 use crate::replica::authority::forks::state::cuts;
-use crate::replica::freshness::kept_out::KeptOut;
+use crate::replica::freshness::over_quota::OverQuota;
 use crate::replica::freshness::sums::Sums;
 use crate::replica::members::stored;
 use crate::replica::retention::{Retention, withdraw_dormant};
@@ -37,7 +37,7 @@ impl Space {
         space.charter = Arc::new(Charter::load(store, stored)?);
         space.key.load(store, space.index, &space.charter)?;
         space.load_items(store)?;
-        space.kept_out = KeptOut::load(store, space.index)?;
+        space.over_quota = OverQuota::load(store, space.index)?;
         space.freshness.sums = Sums::load(store, space.index)?;
 
         walk_prefix(store, Table::Documents, &space.index.all(), |key, value| {

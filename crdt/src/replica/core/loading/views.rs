@@ -9,7 +9,7 @@ use crate::replica::authority::review::review_if_due;
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::loads::job::{DocumentLoad, Part};
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::state::step::Step;
 use crate::view::{BuiltView, Effort, Size, WriterView};
 

@@ -5,7 +5,7 @@ use crate::base::planted::is_planted;
 use crate::history::incarnation::VerifiedIncarnation;
 use crate::replica::core::Core;
 use crate::replica::documents::spare_actors::SpareActors;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::state::space::OwnIncarnation;
 use crate::replica::state::step::Step;
 use crate::store::Table;

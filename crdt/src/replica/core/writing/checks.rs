@@ -5,7 +5,7 @@ use crate::document::{Edit, EditError, has_capacity, percent_used};
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::interface::input::{Condition, EntityTag, Write};
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::interface::request::WriteOptions;
 use crate::replica::retention;
 use crate::replica::state::step::Step;

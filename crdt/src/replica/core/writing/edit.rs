@@ -8,7 +8,7 @@ use crate::history::Source;
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::interface::input::Write;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::interface::request::WriteOptions;
 use crate::replica::state::step::Step;
 

@@ -13,8 +13,8 @@ use crate::history::chunk::Share;
 use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::interface::input::Write;
-use crate::replica::interface::output::Refusal;
 use crate::replica::interface::part::Part;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::interface::request::WriteOptions;
 use crate::replica::state::step::Step;
 

@@ -6,7 +6,7 @@ use super::transaction::only_tests;
 use crate::base::time::WallTime;
 use crate::document::{Annotation, Edit, EditError, Stamp};
 use crate::replica::interface::input::Write;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::interface::request::WriteOptions;
 
 pub(super) fn assign(options: &WriteOptions, now: WallTime) -> Cow<'_, WriteOptions> {

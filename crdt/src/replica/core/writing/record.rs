@@ -7,7 +7,8 @@ use crate::base::time::WallTime;
 use crate::document::{Annotation, Edit, LocalChange};
 use crate::replica::core::Core;
 use crate::replica::interface::input::Write;
-use crate::replica::interface::output::{Metric, Refusal, Written};
+use crate::replica::interface::output::{Metric, Written};
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::interface::request::WriteOptions;
 use crate::replica::state::step::{Step, Touch, UnsignedChanges};
 

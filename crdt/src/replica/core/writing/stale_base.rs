@@ -17,7 +17,7 @@ use crate::replica::core::Core;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::spare_actors::{SpareActor, SpareActors};
 use crate::replica::interface::input::Write;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::interface::request::WriteOptions;
 use crate::replica::state::step::Step;
 use crate::view::BuiltView;

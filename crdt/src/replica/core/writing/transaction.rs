@@ -7,7 +7,7 @@ use crate::document::{Edit, Json, LocalChange, PatchStep};
 use crate::history::chunk::Share;
 use crate::replica::documents::loads::WriteError;
 use crate::replica::interface::input::Write;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::interface::request::WriteOptions;
 
 /// The failure of a request.

@@ -6,7 +6,8 @@ use crate::base::id::DocumentName;
 use crate::document::{NotWritten, OnClash, SavedEdit};
 use crate::replica::documents::loads::WriteError;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::{Refusal, Written};
+use crate::replica::interface::output::Written;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::state::step::Step;
 
 /// Stops at an edit whose place was written meanwhile. Those before it stay, each with its record, so a second undo

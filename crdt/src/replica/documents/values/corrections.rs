@@ -6,7 +6,7 @@
 use crate::base::id::{DocumentName, SpaceId};
 use crate::history::Source;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::store_error;
+use crate::replica::interface::refusal::store_error;
 use crate::replica::state::step::Step;
 use crate::store::tables::{DocumentRecord, META_KEY, MetaRecord};
 use crate::store::{StoreError, Table};

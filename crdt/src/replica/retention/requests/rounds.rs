@@ -241,7 +241,8 @@ pub(in crate::replica::retention) fn run_rounds(
     let (own, now) = (writer.own_key(), step.now.monotonic);
     let (space, mut node) = writer.space_and_node();
     let requests = space.retention.terms.requests.clone();
-    let is_short = |request: &&Request| space.kept_out.documents().any(|it| request.documents.contains(&it));
+    let is_short =
+        |request: &&Request| space.over_quota.documents().any(|it| request.documents.contains(&it));
     let beyond_quota = Vec::from_iter(requests.pending().filter(is_short).map(|request| request.id));
     let (retention, context) = Context::split(space);
     let is_erasing = retention.erasing_keeper(context.presence) == Some(own);

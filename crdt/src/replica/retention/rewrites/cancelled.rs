@@ -11,7 +11,7 @@ use crate::charter::{Charter, StatementBody, VerifiedStatement};
 use crate::document::Annotation;
 use crate::history::Source;
 use crate::replica::documents::writer::DocumentWriter;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::retention::apply::{IfEmpty, apply_prune};
 use crate::replica::retention::{Context, Progress, Retention};
 use crate::replica::state::step::Step;

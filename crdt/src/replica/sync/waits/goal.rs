@@ -10,7 +10,7 @@ use crate::history::Source;
 use crate::protocol::sync::DocumentHeads;
 use crate::protocol::sync::versions::DocumentSet;
 use crate::replica::documents::cache::Documents;
-use crate::replica::interface::output::Refusal;
+use crate::replica::interface::refusal::Refusal;
 use crate::replica::interface::request::{OwnWrites, Subject};
 use crate::replica::retention::{Fate, OverdueEvents};
 use crate::replica::state::space::Space;

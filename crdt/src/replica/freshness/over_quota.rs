@@ -17,7 +17,7 @@ use crate::store::{StoreError, StoreRead};
 
 /// By [`ItemKey::document`]. It has at most one entry for each stored document, and mirrors the stored rows.
 #[derive(Default)]
-pub(crate) struct KeptOut(BTreeMap<[u8; 8], Missing>);
+pub(crate) struct OverQuota(BTreeMap<[u8; 8], Missing>);
 
 #[derive(Encode, Decode)]
 struct Missing {
@@ -36,10 +36,10 @@ pub(super) fn lacks(items: &Items, (item, seq): (ItemKey, u64)) -> bool {
     items.item(item).is_none_or(|held| held.tip.seq < seq)
 }
 
-impl KeptOut {
+impl OverQuota {
     pub(crate) fn load(store: &dyn StoreRead, index: SpaceIndex) -> Result<Self, StoreError> {
         let mut found = BTreeMap::new();
-        Kind::KeptOut.each(store, index, |_, row| {
+        Kind::OverQuota.each(store, index, |_, row| {
             found.extend(
                 record(row, "refused change").map(|missing: Missing| (missing.item.document(), missing)),
             );
