@@ -86,6 +86,9 @@ impl Terminal {
     pub fn ended(&mut self, code: &str) {
         until("top ends", TIMEOUT, || self.path("after").exists());
         self.over = true;
+        // `script` may still be copying the last output.
+        self.script.stdin = None;
+        wait_for(&mut self.script, TIMEOUT).expect("script ends with it");
         assert_eq!(self.text("code").trim(), code, "{}", self.sent());
         assert_eq!(self.text("after"), self.text("before"), "the terminal's settings");
         let sent = self.sent();
@@ -94,8 +97,6 @@ impl Terminal {
             let back = sent.rfind(given_back);
             assert!(taken.is_some() && taken < back, "{given_back:?} must come last: {sent:?}");
         }
-        self.script.stdin = None;
-        wait_for(&mut self.script, TIMEOUT).expect("script ends with it");
     }
 }
 
