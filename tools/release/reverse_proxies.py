@@ -71,7 +71,7 @@ def check(command: list[str], node: Node, root: Path) -> None:
     run("undo", unit, "--yes")
     expect("lines/", 0)
     run("put", "large", "-", stdin=json.dumps({"text": "x" * 900_000}))
-    on_documents = ["inc a /n", "get a", "ls", "history a", "diff a", "revert --prefix a --to 1h --yes", "export"]
+    on_documents = ["inc a /n", "get a", "ls", "history a", "diff a", "revert --prefix a* --to 1h --yes", "export"]
     for line in [*on_documents, "status", "members", "wait", "verify", "backup all --without-identity"]:
         run(*line.split())
 
