@@ -161,7 +161,7 @@ impl Embedded {
     /// no member has are sent after the next start. The directory can be used again once this returns.
     ///
     /// # Errors
-    /// [`EmbeddedError::Died`] if the node has failed, now or earlier.
+    /// [`EmbeddedError::Stop`] if the node does not shut down cleanly, or has failed earlier.
     pub async fn stop(self) -> Result<(), EmbeddedError> {
         self.thread.stop().await
     }

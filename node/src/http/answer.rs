@@ -32,7 +32,7 @@ const ACCEPT_PATCH: HeaderValue =
 
 /// Extracts the service scoped to this request's caller. The listener adds it to the request.
 ///
-/// It consumes the parameter `allow_stale`, which every route accepts, so it must precede [`QueryParams`].
+/// It consumes the parameter `allow_stale`, which every route accepts, so it must precede `QueryParams`.
 impl<S: Send + Sync> FromRequestParts<S> for Service {
     type Rejection = ServiceError;
 
