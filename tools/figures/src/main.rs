@@ -129,7 +129,8 @@ async fn batch(client: &Client, lines: Vec<BatchLine>) -> Outcome<()> {
 async fn join_all(nodes: &[Node]) -> Outcome<()> {
     let first = nodes[0].client();
     first.create_space(SPACE).await?;
-    let invite = CreateInvite { role: Role::Writer, prefix: None, uses: Some(USES_UNLIMITED), expires_in_s: None };
+    let invite =
+        CreateInvite { role: Role::Writer, prefix: None, uses: Some(USES_UNLIMITED), expires_in_s: None };
     let ticket = first.invite(SPACE, &invite).await?.ticket;
     for node in &nodes[1..] {
         node.client().join(&ticket).await?;
