@@ -150,7 +150,7 @@ pub enum Edit {
         /// Heads of the version to restore.
         to: Vec<ChangeHash>,
     },
-    /// Deletes the document; see [`Deletion`].
+    /// Deletes the document.
     Remove,
 }
 

@@ -186,7 +186,7 @@ impl RedbStore {
     }
 
     /// Reserves [`RESERVE_BYTES`](crate::RESERVE_BYTES) of disk space, in a file next to the store, for commits that
-    /// [free space](WriteBatch::make_room).
+    /// [free space](WriteBatch::frees_space).
     pub fn keep_reserve(&self) {
         self.shared.medium.reserve.replenish();
     }
