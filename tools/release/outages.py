@@ -205,7 +205,7 @@ def openfeature(site: Site) -> None:
     site.east.run("put", "flags/checkout", '{"enabled": true}')
     site.east.run("put", 'flags/"odd"', "{}")
     Path("flagd.j2").write_text(site.recipe(page, "defaultVariant"))
-    site.spawn(site.east, site.recipe(page, "exec starling sync"))
+    site.spawn(site.east, site.recipe(page, "--to flags.json\n"))
     expect("the file is written", lambda: has("flags.json", "checkout"))
     program: dict[str, Any] = {}
     source = site.recipe(page, "FlagdProvider")
