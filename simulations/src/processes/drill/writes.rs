@@ -77,7 +77,9 @@ impl<'a> Writer<'a> {
             Kind::Edit if self.present.is_some() => self.edit(site).await,
             Kind::Rm if self.present.is_none() => Ok(Vec::new()),
             Kind::Rm if self.draws.below(2) == 0 => self.single(site, &["rm", name], Edit::Delete).await,
-            Kind::Rm => self.bulk(site, &["rm", "--prefix", name, "--yes"], Edit::Delete).await,
+            Kind::Rm => {
+                self.bulk(site, &["rm", "--prefix", &format!("{name}*"), "--yes"], Edit::Delete).await
+            }
             Kind::Batch => {
                 let file = site.unused_path("batch");
                 let by = self.amount();

@@ -96,8 +96,9 @@ impl Documents {
         let side = agreement.side(step.on);
         let record = self.records.entry((step.space, document.clone())).or_default();
         let recent = record.recent(step, side);
+        let prefix = format!("{document}*");
         let (command, then) = match (&earlier, &recent) {
-            (Some((time, then)), _) => (vec!["revert", "--prefix", &document, "--to", time, "--yes"], then),
+            (Some((time, then)), _) => (vec!["revert", "--prefix", &prefix, "--to", time, "--yes"], then),
             (None, Some((_, Handle::Change(change), then))) => {
                 (vec!["revert", &document, "--to", change], then)
             }
