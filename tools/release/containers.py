@@ -267,7 +267,8 @@ class Compose:
 
 
 def execute(name: str, command: list[str]) -> None:
-    os.execvp("nsenter", Container(name).inside(command))
+    # Docker and kubectl give a command a pipe, never the file to which their own output is redirected.
+    os.execvp("bash", ["bash", "-o", "pipefail", "-c", '"$@" | cat', "bash", *Container(name).inside(command)])
 
 
 def main(arguments: list[str]) -> None:
