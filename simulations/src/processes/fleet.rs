@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::proxy::{Host, Network};
 use super::sandbox::Sandbox;
-use super::{POLL, ProcessError, SPACE};
+use super::{Binaries, POLL, ProcessError, SPACE};
 use crate::runner::fleet::{links, regions, topology};
 use crate::scenario::rng::RandomSource;
 use crate::scenario::{Preset, Region, Role, Scenario, word};
@@ -44,6 +44,8 @@ pub(super) enum Outage {
 /// The nodes and their network.
 pub(super) struct Fleet<'a> {
     sandbox: &'a Sandbox,
+    /// The release under test.
+    new_binary: PathBuf,
     network: Rc<Network>,
     nodes: Vec<Node>,
     /// The nodes that can be dialled.
@@ -77,7 +79,7 @@ impl<'a> Fleet<'a> {
         seed: u64,
         binary: &Path,
     ) -> Result<Self, ProcessError> {
-        let mut fleet = Self::new(sandbox, scenario, seed, binary).await?;
+        let mut fleet = Self::new(sandbox, scenario, seed, Binaries { new: binary, old: None }).await?;
         let plans = scenario.nodes();
         let founder = fleet.hubs.iter().copied().filter(|node| plans[*node].group.role != Role::Reader);
         let founder = founder.min_by_key(|node| plans[*node].group.role != Role::Admin);
@@ -96,7 +98,7 @@ impl<'a> Fleet<'a> {
         sandbox: &'a Sandbox,
         scenario: &Scenario,
         seed: u64,
-        binary: &Path,
+        binaries: Binaries<'_>,
     ) -> Result<Self, ProcessError> {
         let plans = scenario.nodes();
         let behind_nat = scenario.behind_nat();
@@ -111,7 +113,8 @@ impl<'a> Fleet<'a> {
             addresses.push(network.listen(node).await?);
         }
         let hubs = (0..count).filter(|node| !behind_nat[*node]).collect();
-        let mut fleet = Self { sandbox, network, nodes: Vec::new(), hubs };
+        let mut fleet =
+            Self { sandbox, new_binary: binaries.new.to_owned(), network, nodes: Vec::new(), hubs };
         for (node, seeds) in topology(scenario, &behind_nat, &RandomSource::new(seed)).into_iter().enumerate()
         {
             let mut arguments = vec![
@@ -122,14 +125,13 @@ impl<'a> Fleet<'a> {
                 format!("--advertise={}", addresses[node]),
             ];
             arguments.extend(seeds.into_iter().map(|seed| format!("--join={}", addresses[seed])));
-            fleet.add(plans[node].name.clone(), binary.to_owned(), arguments);
+            fleet.add(plans[node].name.clone(), binaries.old.unwrap_or(binaries.new).to_owned(), arguments);
         }
         Ok(fleet)
     }
 
     fn add(&mut self, name: String, binary: PathBuf, arguments: Vec<String>) {
-        let socket = self.sandbox.directory(self.size()).join(SOCKET_FILE);
-        let client = Rc::new(Client::new(NodeAddress::Unix(socket)).allow_stale());
+        let client = self.checker_client(self.size(), &binary);
         self.nodes.push(Node {
             name,
             binary,
@@ -139,6 +141,12 @@ impl<'a> Fleet<'a> {
             outages: Vec::new(),
             starts: 0,
         });
+    }
+
+    fn checker_client(&self, node: usize, binary: &Path) -> Rc<Client> {
+        let client = Client::new(NodeAddress::Unix(self.sandbox.directory(node).join(SOCKET_FILE)));
+        // Only for 0.8.0: it refuses the parameter, and serves a stale copy anyway.
+        Rc::new(if binary == self.new_binary { client.allow_stale() } else { client })
     }
 
     /// Adds a stopped node that shares the links and settings of another, and returns its index. It dials the hubs, and
@@ -254,9 +262,15 @@ impl<'a> Fleet<'a> {
         &self.nodes[node].binary
     }
 
-    /// Sets the program for a node's next start.
-    pub(super) fn set_binary(&mut self, node: usize, binary: &Path) {
-        binary.clone_into(&mut self.nodes[node].binary);
+    /// Returns true if a node still runs the earlier release.
+    pub(super) fn is_old(&self, node: usize) -> bool {
+        self.binary(node) != self.new_binary
+    }
+
+    /// Makes a node's next start use the release under test.
+    pub(super) fn upgrade(&mut self, node: usize) {
+        self.nodes[node].client = self.checker_client(node, &self.new_binary);
+        self.nodes[node].binary.clone_from(&self.new_binary);
     }
 
     /// Starts a stopped node, and waits until it serves.

@@ -48,7 +48,6 @@ pub(super) struct Site<'a> {
     pub(super) fleet: Fleet<'a>,
     pub(super) secrets: Secrets,
     pub(super) script: Rc<RefCell<Script>>,
-    binaries: Binaries<'a>,
     sandbox: &'a Sandbox,
     names: Vec<String>,
     files: usize,
@@ -62,12 +61,12 @@ impl<'a> Site<'a> {
         seed: u64,
         binaries: Binaries<'a>,
     ) -> Result<Self, Halt> {
-        let fleet = Fleet::new(sandbox, scenario, seed, binaries.old.unwrap_or(binaries.new)).await?;
+        let fleet = Fleet::new(sandbox, scenario, seed, binaries).await?;
         let names = Vec::from_iter((0..fleet.size()).map(|node| fleet.name(node).to_owned()));
         let sites = (0..fleet.size()).filter(|node| scenario.sites && !fleet.hubs().contains(node)).collect();
         let secrets = Secrets::new(&names, sites, text(&sandbox.path("space-0/admin.pem")));
         let script = Rc::new(RefCell::new(Script::new(&sandbox.path(""))));
-        let mut site = Self { fleet, secrets, script, binaries, sandbox, names, files: 0 };
+        let mut site = Self { fleet, secrets, script, sandbox, names, files: 0 };
         (0..site.fleet.size()).for_each(|node| site.introduce(node));
         site.issue_first_secrets().await?;
         for node in 0..site.fleet.size() {
@@ -127,7 +126,7 @@ impl<'a> Site<'a> {
         self.log(&Vec::from_iter(
             ["host", self.fleet.name(node)].into_iter().chain(numbers.iter().map(String::as_str)),
         ));
-        if self.is_old(node) {
+        if self.fleet.is_old(node) {
             self.log(&["old", self.fleet.name(node)]);
         }
     }
@@ -362,16 +361,11 @@ impl<'a> Site<'a> {
         self.fleet.reload(node);
     }
 
-    /// Returns true if a host still runs the earlier release.
-    fn is_old(&self, node: usize) -> bool {
-        self.fleet.binary(node) != self.binaries.new
-    }
-
     /// Makes a host's next start use the release under test.
     pub(super) fn upgrade(&mut self, node: usize) {
-        if self.is_old(node) {
+        if self.fleet.is_old(node) {
             self.log(&["upgrade", &self.names[node]]);
-            self.fleet.set_binary(node, self.binaries.new);
+            self.fleet.upgrade(node);
         }
     }
 

@@ -185,7 +185,10 @@ impl<'a> Writer<'a> {
                 .succeeded()?;
             return Ok(vec![(edit, None)]);
         }
-        let read = site.run_in(on, space, &["ls", self.name, "--allow-stale", "--output", "json"]).await?;
+        let mut list = vec!["ls", self.name, "--output", "json"];
+        // Only for 0.8.0: it has no such flag.
+        list.extend((!site.fleet.is_old(on)).then_some("--allow-stale"));
+        let read = site.run_in(on, space, &list).await?;
         let base = site.capture(&read, "items[0].heads")?;
         let mut written = self.increment(site).await?;
         site.run_in(on, space, &["put", self.name, &value.to_string(), "--base", &base]).await?;
