@@ -78,7 +78,9 @@ impl<'a> Writer<'a> {
             Kind::Rm if self.present.is_none() => Ok(Vec::new()),
             Kind::Rm if self.draws.below(2) == 0 => self.single(site, &["rm", name], Edit::Delete).await,
             Kind::Rm => {
-                self.bulk(site, &["rm", "--prefix", &format!("{name}*"), "--yes"], Edit::Delete).await
+                let prefix = format!("{name}*");
+                let command = site.allowing_stale(self.step.on, &["rm", "--prefix", &prefix, "--yes"]);
+                self.bulk(site, &command, Edit::Delete).await
             }
             Kind::Batch => {
                 let file = site.unused_path("batch");
@@ -185,9 +187,7 @@ impl<'a> Writer<'a> {
                 .succeeded()?;
             return Ok(vec![(edit, None)]);
         }
-        let mut list = vec!["ls", self.name, "--output", "json"];
-        // Only for 0.8.0: it has no such flag.
-        list.extend((!site.fleet.is_old(on)).then_some("--allow-stale"));
+        let list = site.allowing_stale(on, &["ls", self.name, "--output", "json"]);
         let read = site.run_in(on, space, &list).await?;
         let base = site.capture(&read, "items[0].heads")?;
         let mut written = self.increment(site).await?;
