@@ -33,7 +33,7 @@ Run `starling COMMAND --help` for details and examples.";
 
 /// The commands that read documents, and so take `--allow-stale`. It is no global option, because the flag of that name
 /// on `revoke` and others overrides a guard, and one variable must not set both.
-const READERS: [&str; 13] = [
+const READERS: [&str; 14] = [
     "get",
     "ls",
     "export",
@@ -46,6 +46,7 @@ const READERS: [&str; 13] = [
     "conflicts",
     "edit",
     "rm",
+    "revert",
     "import",
 ];
 const READ_STALE: &str = "read_stale";

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use schemars::{JsonSchema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
-use starling_api::route::{ALLOW_STALE, WATCH};
+use starling_api::route::{ALLOW_STALE, REVERT, WATCH};
 use starling_api::{Code, Problem, problem::PROBLEM_MEDIA_TYPE};
 
 use super::answer::JsonResponse;
@@ -101,7 +101,9 @@ impl Writer {
         if operation.codes.iter().any(|code| matches!(code, Code::UnknownDocument | Code::UnknownHeads)) {
             operation.codes.push(Code::Joining);
         }
-        if method == "get" && (operation.codes.contains(&Code::Joining) || route == WATCH) {
+        if (method == "get" || route == REVERT)
+            && (operation.codes.contains(&Code::Joining) || route == WATCH)
+        {
             operation.parameters.push(json!({
                 "name": ALLOW_STALE, "in": "query", "required": false, "schema": { "type": "boolean" },
                 "description": "Read what the node has, although it has not synced since it joined or was restored.",

@@ -69,6 +69,9 @@ impl Service {
         request.prefix = prefix::parse_optional(request.prefix.as_deref())?;
         let (node, space) =
             self.authorize_bulk(space, request.doc.as_deref(), &mut request.prefix, request.dry_run)?;
+        if request.doc.is_none() {
+            node.freshness().require_first_sync(space).await?;
+        }
         let names = Roster::load(node, space).await?.names();
         let own = node.key();
         let annotation = self.with_token_name(annotation);

@@ -102,6 +102,9 @@ fn a_lone_host_writes_but_claims_nothing_until_it_is_told_that_its_fleet_is_new(
         ("get c", 3),
         ("blame c", 3),
         ("rm c", 3),
+        ("revert c --to 1h", 3),
+        ("revert --prefix b* --to 1h --dry-run", 0),
+        ("revert --prefix b* --to 1h --yes", 0),
     ] {
         assert!(ask(&host, line).expect(9).stderr.contains("not-synced"), "{line}");
         ask(&host, &format!("{line} --allow-stale")).expect(stale_exit);
