@@ -105,6 +105,7 @@ class Fleet:
     def restore(self, heading: str, index: int) -> None:
         key = self.keys()[index]
         follow(heading)
+        assert Path(f"secrets/{self.nodes[index]}.backup").stat().st_mode & 0o077 == 0
         follow(heading, 1)
         assert self.keys()[index] == key
         self.token_gets(0)
