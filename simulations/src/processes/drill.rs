@@ -166,7 +166,7 @@ impl Drill<'_> {
         let ledger = Ledger::new(scenario, simulated, &schedule);
         let clients: Vec<_> = (0..site.fleet.size()).map(|node| site.fleet.client(node)).collect();
         for (node, client) in clients.iter().enumerate() {
-            spawn_local(traffic::observe(Rc::clone(&ledger), node, Rc::clone(client)));
+            spawn_local(traffic::observe(Rc::clone(&ledger), node, site.fleet.follow_client(node)));
             if scenario.busy {
                 spawn_local(busy::write(Rc::clone(&ledger), node, Rc::clone(client)));
             }

@@ -12,6 +12,7 @@ use starling_api::client::WriteOptions;
 use starling_api::document::ListQuery;
 use starling_api::space::{self, CreateInvite, USES_UNLIMITED};
 use starling_api::{Client, NodeAddress};
+use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep};
 
@@ -56,7 +57,7 @@ struct Node {
     name: String,
     binary: PathBuf,
     arguments: Vec<String>,
-    client: Rc<Client>,
+    client: watch::Sender<Rc<Client>>,
     process: Option<Process>,
     /// The faults that currently affect it.
     outages: Vec<Outage>,
@@ -131,7 +132,7 @@ impl<'a> Fleet<'a> {
     }
 
     fn add(&mut self, name: String, binary: PathBuf, arguments: Vec<String>) {
-        let client = self.checker_client(self.size(), &binary);
+        let client = watch::Sender::new(self.checker_client(self.size(), &binary));
         self.nodes.push(Node {
             name,
             binary,
@@ -269,7 +270,7 @@ impl<'a> Fleet<'a> {
 
     /// Makes a node's next start use the release under test.
     pub(super) fn upgrade(&mut self, node: usize) {
-        self.nodes[node].client = self.checker_client(node, &self.new_binary);
+        self.nodes[node].client.send_replace(self.checker_client(node, &self.new_binary));
         self.nodes[node].binary.clone_from(&self.new_binary);
     }
 
@@ -302,12 +303,17 @@ impl<'a> Fleet<'a> {
 
     /// A client with default options, which waits for the node's first sync as a user's would.
     pub(super) fn user_client(&self, node: usize) -> Rc<Client> {
-        Rc::new(Client::new(self.nodes[node].client.address().clone()))
+        Rc::new(Client::new(self.client(node).address().clone()))
     }
 
     /// The client of the checkers, which also reads a node that has not synced.
     pub(super) fn client(&self, node: usize) -> Rc<Client> {
-        Rc::clone(&self.nodes[node].client)
+        Rc::clone(&self.nodes[node].client.borrow())
+    }
+
+    /// Follows [`Self::client`], which an upgrade replaces.
+    pub(super) fn follow_client(&self, node: usize) -> watch::Receiver<Rc<Client>> {
+        self.nodes[node].client.subscribe()
     }
 
     pub(super) fn starts(&self, node: usize) -> u64 {

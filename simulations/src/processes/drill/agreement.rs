@@ -239,6 +239,24 @@ impl Agreement {
         }
     }
 
+    /// Runs a command that lists documents. A restored host must refuse it, and then gets `--allow-stale`.
+    pub(super) async fn attempt_listing(
+        &self,
+        site: &Site<'_>,
+        (node, space): (usize, usize),
+        command: &[&str],
+    ) -> Result<Output, Halt> {
+        let output = site.attempt_in(node, space, command).await?;
+        // Only for 0.8.0: it lists what it has.
+        if !site.fleet.is_old(node) {
+            self.check_guard(node, Needs::Sync, &output);
+        }
+        if output.is_refused_as_stale() {
+            return site.attempt_in(node, space, &[command, &["--allow-stale"]].concat()).await;
+        }
+        Ok(output)
+    }
+
     /// Waits for a condition, or ends the drill with `fault` as the description of `node`.
     pub(super) async fn until(
         &self,

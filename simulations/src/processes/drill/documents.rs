@@ -164,7 +164,7 @@ impl Documents {
         let first = self.number + 1;
         let writer = Writer::new(step, &name, listing.value(&name), &mut self.number);
         let kind = writer.kind();
-        let writes = writer.run(site).await?;
+        let writes = writer.run(site, agreement).await?;
         if agreement.is_unaware(step.on) {
             self.unguarded.extend(first..=self.number);
         }

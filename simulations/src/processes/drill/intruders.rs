@@ -63,7 +63,7 @@ impl Intruders {
         let node = site.add_beside(of, suffix);
         let since = self.ledger.borrow().clock.now();
         self.ledger.borrow_mut().add(Standing::Intruder { of, since, words });
-        spawn_local(traffic::observe(Rc::clone(&self.ledger), node, site.fleet.client(node)));
+        spawn_local(traffic::observe(Rc::clone(&self.ledger), node, site.fleet.follow_client(node)));
         self.nodes.push(node);
         node
     }

@@ -361,12 +361,6 @@ impl<'a> Site<'a> {
         self.fleet.reload(node);
     }
 
-    /// Lets a command that reads documents run on a host that has not synced.
-    pub(super) fn allowing_stale<'w>(&self, node: usize, command: &[&'w str]) -> Vec<&'w str> {
-        // Only for 0.8.0: it has no such flag.
-        command.iter().copied().chain((!self.fleet.is_old(node)).then_some("--allow-stale")).collect()
-    }
-
     /// Makes a host's next start use the release under test.
     pub(super) fn upgrade(&mut self, node: usize) {
         if self.fleet.is_old(node) {

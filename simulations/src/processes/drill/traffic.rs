@@ -15,6 +15,7 @@ use starling_api::document::ListQuery;
 use starling_api::evidence::QuarantineItem;
 use starling_api::member::{Nodes, Wait};
 use starling_api::{Client, Heads};
+use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
@@ -129,10 +130,11 @@ pub(super) async fn sample(ledger: Shared) {
 type Documents = BTreeMap<String, (Heads, View)>;
 
 /// Reports what a process shows, until the run ends.
-pub(super) async fn observe(ledger: Shared, node: usize, client: Rc<Client>) {
+pub(super) async fn observe(ledger: Shared, node: usize, latest: watch::Receiver<Rc<Client>>) {
     let clock = ledger.borrow().clock;
     let mut documents = Documents::new();
     loop {
+        let client = Rc::clone(&latest.borrow());
         let began = clock.now();
         let generation = ledger.borrow().hosts[node].generation;
         let view = read(&client, &mut documents).await;

@@ -6,6 +6,7 @@
 use serde_json::{Value, json};
 
 use super::Halt;
+use super::agreement::Agreement;
 use super::model::{Atom, Content, Edit, Place};
 use super::site::{Output, Site};
 use crate::scenario::drill::{Kind, Step};
@@ -46,7 +47,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    pub(super) async fn run(mut self, site: &mut Site<'_>) -> Result<Written, Halt> {
+    pub(super) async fn run(mut self, site: &mut Site<'_>, agreement: &Agreement) -> Result<Written, Halt> {
         let name = self.name;
         match self.step.kind {
             Kind::Inc => self.increment(site).await,
@@ -74,13 +75,16 @@ impl<'a> Writer<'a> {
             }
             Kind::Resolve if self.present.is_some() => self.set(site, "resolve", Place::Name).await,
             Kind::Patch if self.present.is_some() => self.patch(site).await,
-            Kind::Edit if self.present.is_some() => self.edit(site).await,
+            Kind::Edit if self.present.is_some() => self.edit(site, agreement).await,
             Kind::Rm if self.present.is_none() => Ok(Vec::new()),
             Kind::Rm if self.draws.below(2) == 0 => self.single(site, &["rm", name], Edit::Delete).await,
             Kind::Rm => {
                 let prefix = format!("{name}*");
-                let command = site.allowing_stale(self.step.on, &["rm", "--prefix", &prefix, "--yes"]);
-                self.bulk(site, &command, Edit::Delete).await
+                let command = ["rm", "--prefix", &prefix, "--yes", "--output", "json"];
+                let output =
+                    agreement.attempt_listing(site, (self.step.on, self.step.space), &command).await?;
+                let unit = site.capture(&output.succeeded()?, "unit")?;
+                Ok(vec![(Edit::Delete, Some(Handle::Unit(unit)))])
             }
             Kind::Batch => {
                 let file = site.unused_path("batch");
@@ -173,7 +177,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Changes the name in an editor, or with `put --base` after an increment that the base lacks.
-    async fn edit(&mut self, site: &mut Site<'_>) -> Result<Written, Halt> {
+    async fn edit(&mut self, site: &mut Site<'_>, agreement: &Agreement) -> Result<Written, Halt> {
         let mut value = self.present.cloned().unwrap_or_default();
         let atom = self.token();
         value[Place::Name.field()] = Place::Name.json(&atom);
@@ -187,8 +191,8 @@ impl<'a> Writer<'a> {
                 .succeeded()?;
             return Ok(vec![(edit, None)]);
         }
-        let list = site.allowing_stale(on, &["ls", self.name, "--output", "json"]);
-        let read = site.run_in(on, space, &list).await?;
+        let list = ["ls", self.name, "--output", "json"];
+        let read = agreement.attempt_listing(site, (on, space), &list).await?.succeeded()?;
         let base = site.capture(&read, "items[0].heads")?;
         let mut written = self.increment(site).await?;
         site.run_in(on, space, &["put", self.name, &value.to_string(), "--base", &base]).await?;

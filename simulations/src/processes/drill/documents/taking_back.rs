@@ -105,7 +105,11 @@ impl Documents {
             _ => return Ok(()),
         };
         let allowed: &[Exit] = if self.incomplete.contains(&step.space) { &[Exit::NotFound] } else { &[] };
-        if site.attempt_in(step.on, step.space, &command).await?.succeeded_or(allowed)?.is_success() {
+        let output = match earlier {
+            Some(_) => agreement.attempt_listing(site, (step.on, step.space), &command).await?,
+            None => site.attempt_in(step.on, step.space, &command).await?,
+        };
+        if output.succeeded_or(allowed)?.is_success() {
             record.log.observe(&mut record.versions[side], then.as_ref());
             record.rewrite_erased(then.as_ref());
         }
