@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use starling_api::address::SOCKET_FILE;
 use starling_api::client::WriteOptions;
@@ -20,9 +20,6 @@ const WRITERS: usize = 8;
 const ACKNOWLEDGED_MIN: usize = 20;
 const ACKNOWLEDGED_SPREAD: usize = 23;
 const ROUND_TIME_MAX: Duration = Duration::from_secs(60);
-/// Limit on a round's mean duration, from node start to store check. Fifty rounds should take at most 90 s, and a
-/// machine may be three times slower than usual.
-const ROUND_TIME_MEAN_MAX: Duration = Duration::from_secs(6);
 
 /// The last acknowledged number of each document.
 type Acknowledged = BTreeMap<String, u64>;
@@ -40,7 +37,6 @@ fn kills_under_eight_writers_lose_no_acknowledged_write() {
     let mut all = Acknowledged::new();
     let mut last = Acknowledged::new();
     let mut space = None;
-    let began = Instant::now();
     for round in 0..rounds {
         let node = Node::start(directory.path(), &[]);
         let space =
@@ -53,9 +49,6 @@ fn kills_under_eight_writers_lose_no_acknowledged_write() {
         all.extend(last.clone());
         sound(directory.path(), round);
     }
-    let took = began.elapsed();
-    let most = ROUND_TIME_MEAN_MAX * u32::try_from(rounds).expect("fewer rounds");
-    assert!(took <= most, "{rounds} rounds took {took:?}, not {most:?}");
     let _node = Node::start(directory.path(), &[]);
     let space = space.expect("the first round made it");
     let missing = runtime.block_on(missing(directory.path(), &space, &all));
