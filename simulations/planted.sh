@@ -52,8 +52,9 @@ search() { # DEFECT
 # Prints the row of a defect that the comparison of replicas with the drills' model must find.
 model() { # DEFECT
     local seed
+    # The CLI has no library. Selecting it keeps the features of the build above, without building the node.
     seed=$(STARLING_PLANTED=1 STARLING_PLANT=$1 MODEL_FROM=$RANDOM$RANDOM MODEL_SEEDS=2000 \
-        cargo test --quiet --profile "$profile" --workspace --locked --lib -- replicas_follow_the_model 2>&1 |
+        cargo test --quiet --profile "$profile" -p starling-simulations -p starling-cli --locked --lib -- replicas_follow_the_model 2>&1 |
         sed -n 's/^MODEL_FROM=\([0-9]*\) .*/\1/p')
     [[ $seed ]] && echo "| $1 | the model | seed $seed | |"
 }
