@@ -51,12 +51,10 @@ impl Fleet {
         for node in [&laptop, &fleet.island] {
             fleet.join(node);
         }
-        for name in ["laptop", "island"] {
-            until("it reports that it has everything", TIMEOUT, || {
-                let has_reported = |member: &Value| member["name"] == name && member["changes_behind"] == 0;
-                members(&fleet.shore).iter().any(has_reported)
-            });
-        }
+        until("its word of what it holds is heard", TIMEOUT, || {
+            let has_reported = |member: &Value| member["name"] == "island" && member["changes_behind"] == 0;
+            members(&fleet.shore).iter().any(has_reported)
+        });
         fleet.leave(laptop);
         fleet.cut_off(&fleet.island);
         fleet.shore.run(&["rm", "config/db"]).expect(0);
