@@ -141,7 +141,7 @@ fn a_full_disk_allows_compaction_and_leaving_a_space() {
     until("a space can be made again", Duration::from_secs(30), || {
         node.run(&["space", "create", "next"]).code == Some(0)
     });
-    until("writes work again", Duration::from_secs(30), || node.run(&["put", "after", "{}"]).code == Some(0));
+    node.run(&["put", "after", "{}"]).expect(0);
     let faults = log().lines().filter(|line| line.contains("store_fault")).count();
     assert!(faults < 60, "{}", log());
 }

@@ -452,9 +452,7 @@ fn end_the_keepers_role_with(policy: &str) {
     until("a connection", TIMEOUT, || text(&till, "members").contains("alive"));
     let command = format!("--output json space retention {policy} --yes --allow-stale");
     let change = fleet.admin(&till, &command).expect(0).json();
-    // On a slow machine the level rises first, and a prune then outlasts its keeper's role.
-    let is_at_level = json(&till, "status")["spaces"][0]["level"] == "0.9.0";
-    assert!(is_at_level || change["accepted_prune"].is_string(), "{change}");
+    assert!(change["accepted_prune"].is_string(), "{change}");
     stop(till);
     let till = fleet.start("till");
     connect(&till, &hub);
