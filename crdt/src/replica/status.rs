@@ -66,6 +66,7 @@ impl Reporter<'_> {
             members: space.presence.member_count() + usize::from(space.presence.is_own_member()),
             documents: space.totals.documents,
             changes: space.totals.changes,
+            uncut_changes: space.progress().changes,
             bytes: if self.options.space_bytes_max.is_some() {
                 space.quota_bytes()
             } else {
@@ -317,20 +318,21 @@ pub(crate) fn progress_of(space: &Space, now: Moment, sighting: &MemberRecord) -
 
 fn last_word(space: &Space, now: Moment, sighting: &MemberRecord) -> Option<LastHeartbeat> {
     let facts = &sighting.heartbeat.as_ref()?.facts;
+    let own = space.progress();
     let heartbeat = LastHeartbeat {
         age: sighting.heard?.age(now),
         name: facts.name.as_str().to_owned(),
         version: facts.version.as_str().to_owned(),
         addresses: facts.addresses.clone(),
         documents: facts.document_count,
-        // Nodes that agree can still hold different amounts of a cut branch.
-        changes: if facts.documents == space.items.fingerprint().to_be_bytes() && !space.forks.is_empty() {
-            space.totals.changes
+        // Only for 0.8.0: it counts the changes of a cut branch.
+        changes: if facts.documents == own.fingerprint.to_be_bytes() && !space.forks.is_empty() {
+            own.changes
         } else {
             facts.change_count
         },
-        own_documents: space.totals.documents,
-        own_changes: space.totals.changes,
+        own_documents: own.documents,
+        own_changes: own.changes,
         in_sync: facts.documents == space.items.fingerprint().to_be_bytes()
             && (facts.statements == space.charter.fingerprint()
                 || space.earlier_charters.contains(facts.statements)),
@@ -340,7 +342,7 @@ fn last_word(space: &Space, now: Moment, sighting: &MemberRecord) -> Option<Last
     let word = match sighting.confirmed {
         Some((progress, at)) => {
             let in_sync = progress.fingerprint == space.items.fingerprint();
-            let Progress { documents, changes, .. } = if in_sync { space.progress() } else { progress };
+            let Progress { documents, changes, .. } = if in_sync { own } else { progress };
             LastHeartbeat { age: now.since(at), documents, changes, in_sync, ..heartbeat }
         }
         None => heartbeat,

@@ -103,6 +103,24 @@ fn both_branches_are_cut_and_honest_edits_count_once() {
 }
 
 #[test]
+fn a_cut_branch_does_not_count_as_lag() {
+    let mut scene = Scene::new(9);
+    scene.feed(0, "abcdefg");
+    scene.feed(1, "ah");
+    scene.ends_as(r#"{"a":1,"l":[],"n":{"$counter":0}}"#);
+    scene.mesh.connect_all();
+    scene.mesh.run(SETTLE);
+    scene.mesh.partition(&[0], &[1, 2, 3]);
+    scene.mesh.partition(&[1], &[2, 3]);
+    scene.add(0, 1);
+    [1, 10].into_iter().for_each(|by| scene.add(1, by));
+    for (node, other, lag) in [(0, 1, 1), (0, 2, 1), (1, 0, 2), (1, 2, 2)] {
+        let report = scene.mesh.sighting(node, scene.space, other).last_word.unwrap();
+        assert_eq!(report.own_changes, report.changes + lag, "{other} as seen by {node}");
+    }
+}
+
+#[test]
 fn list_and_text_edits_of_several_authors_return_in_their_order() {
     let mut scene = Scene::new(1);
     scene.feed(0, "a");

@@ -170,7 +170,7 @@ fn site(space: &SpaceSnapshot, members: Vec<Member>) -> Site {
         _ => member.age_ms,
     };
     let difference = |member: &Member| {
-        member.in_sync.and(member.changes).map(|theirs| theirs.abs_diff(space.report.changes))
+        member.in_sync.and(member.changes).map(|theirs| theirs.abs_diff(space.report.uncut_changes))
     };
     let mut site = Site::default();
     site.space = space.report.id.to_string();

@@ -83,7 +83,7 @@ impl Service {
                         |(member, report)| report::with_lag(member, report, &space.recovery.report);
                     report::lag(
                         space.report.id,
-                        space.report.changes,
+                        space.report.uncut_changes,
                         members.zip(&space.members).map(with_lag).collect(),
                     )
                 })

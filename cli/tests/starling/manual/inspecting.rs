@@ -73,9 +73,6 @@ fn every_command_of_the_guide_prints_what_it_shows_on_a_fleet_in_trouble() {
         let printed: String =
             ran.stdout.split_inclusive('\n').filter_map(|line| line.rsplit("\u{1b}[2K").next()).collect();
         let printed = printed.replace(&fleet.shore.directory.display().to_string(), "/var/lib/starling");
-        // Members that joined after the fork never get its cut branch. A heartbeat counts that change as lag, and the
-        // answer to a probe does not. Timing decides which is the member's last report.
-        let printed = printed.replace(" 3 behind", " 2 behind");
         let compared = hashes.compare(&output, &printed);
         if ran.code != Some(exit) || compared.is_err() {
             found += &format!("$ {command}\n{printed}: exit {:?}, {compared:?}\n\n", ran.code);

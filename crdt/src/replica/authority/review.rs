@@ -168,7 +168,7 @@ pub(crate) fn review(
         exclude(writer, step, document, &excluded)?;
     }
     let (space, history) = writer.space_and_history(document)?;
-    space.record_findings(&step.transaction, document, history, &excluded)?;
+    space.record_findings(&step.transaction, document, history, &excluded, &withheld)?;
     drop_replaced_dormant(writer, step, document)?;
     drop_cancelled_rewrites(writer, step, document)
 }

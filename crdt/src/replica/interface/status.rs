@@ -64,6 +64,8 @@ pub struct SpaceReport {
     pub documents: u64,
     /// Number of changes admitted to history.
     pub changes: u64,
+    /// Number of those changes that no fork has cut. This is the count that members report to each other.
+    pub uncut_changes: u64,
     /// Size of the stored changes in bytes, according to the document records. With a quota, only those that count
     /// against it.
     pub bytes: u64,
@@ -151,11 +153,11 @@ pub struct LastHeartbeat {
     pub addresses: Vec<Address>,
     /// Number of documents that the member held.
     pub documents: u64,
-    /// Number of changes that the member held.
+    /// Number of changes that the member held, without those that a fork has cut.
     pub changes: u64,
     /// Number of documents that this node holds now.
     pub own_documents: u64,
-    /// Number of changes that this node holds now.
+    /// The same count for this node now.
     pub own_changes: u64,
     /// True if the member held exactly what this node holds now.
     pub in_sync: bool,

@@ -132,7 +132,7 @@ impl Membership<'_> {
             // Peers treat the fingerprint as confirmation that all items are durable here.
             documents: if self.commit_uncertain { [0; 8] } else { space.items.fingerprint().to_be_bytes() },
             document_count: space.totals.documents,
-            change_count: space.totals.changes,
+            change_count: space.progress().changes,
             commit,
         })
     }

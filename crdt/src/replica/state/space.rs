@@ -327,12 +327,13 @@ impl Space {
         validator.learn_key(self.topic, self.id, self.key.current().clone());
     }
 
-    /// Returns this node's fingerprint and its document and change counts.
+    /// Returns this node's fingerprint and its document and change counts. Like the fingerprint, the count of changes
+    /// omits cut branches, of which nodes that agree hold different amounts.
     pub(crate) fn progress(&self) -> Progress {
         Progress {
             fingerprint: self.items.fingerprint(),
             documents: self.totals.documents,
-            changes: self.totals.changes,
+            changes: self.totals.changes.saturating_sub(self.review.findings.withheld()),
         }
     }
 

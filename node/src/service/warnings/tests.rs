@@ -49,6 +49,7 @@ pub(crate) fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
         members: members.len(),
         documents: 5,
         changes: 7,
+        uncut_changes: 7,
         bytes: 700,
         bytes_max: None,
         fingerprint: 0,

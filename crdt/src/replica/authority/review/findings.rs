@@ -42,18 +42,25 @@ impl Finding {
 struct DocumentFindings {
     by_cause: BTreeMap<Cause, Finding>,
     late_bytes: u64,
+    withheld: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct Findings {
     documents: BTreeMap<DocumentName, DocumentFindings>,
     late_bytes: u64,
+    withheld: u64,
 }
 
 impl Findings {
     /// Size of the late changes in quarantine.
     pub(crate) fn late_bytes(&self) -> u64 {
         self.late_bytes
+    }
+
+    /// Number of stored changes that anti-entropy omits, because they are on a cut branch or depend on one.
+    pub(crate) fn withheld(&self) -> u64 {
+        self.withheld
     }
 
     pub(super) fn documents(&self) -> impl Iterator<Item = &DocumentName> {
@@ -102,9 +109,10 @@ impl Findings {
     }
 
     fn set(&mut self, document: &DocumentName, found: DocumentFindings) {
-        self.late_bytes += found.late_bytes;
-        self.late_bytes -= self.documents.remove(document).map_or(0, |old| old.late_bytes);
-        if found.late_bytes > 0 || !found.by_cause.is_empty() {
+        let old = self.documents.remove(document).unwrap_or_default();
+        self.late_bytes = self.late_bytes + found.late_bytes - old.late_bytes;
+        self.withheld = self.withheld + found.withheld - old.withheld;
+        if found.late_bytes > 0 || found.withheld > 0 || !found.by_cause.is_empty() {
             self.documents.insert(document.clone(), found);
         }
     }
@@ -118,8 +126,9 @@ impl Space {
         document: &DocumentName,
         history: &DocumentHistory,
         excluded: &BTreeMap<ChangeHash, Exclusion>,
+        withheld: &BTreeSet<ChangeHash>,
     ) -> Result<(), StoreError> {
-        let mut found = DocumentFindings::default();
+        let mut found = DocumentFindings { withheld: withheld.len() as u64, ..Default::default() };
         let mut authors = BTreeMap::new();
         let may_hide = !excluded.is_empty() || self.forks.affects(document);
         let all =
