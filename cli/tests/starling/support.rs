@@ -7,6 +7,7 @@ pub mod asking;
 pub mod directories;
 pub mod expected_output;
 pub mod json_schema;
+pub mod old_member;
 pub mod running;
 pub mod skip;
 pub mod spaces;

@@ -24,9 +24,33 @@ pub(crate) struct Fleet {
 
 impl Fleet {
     pub(crate) fn new() -> (Self, Node, Node) {
+        let (fleet, hub, till) = Self::form(|_, _| {});
+        for node in [&hub, &till] {
+            until("the fleet has formed", TIMEOUT, || warning(node, "not-synced").is_none());
+            // Empty hosts would look for further members for ten seconds.
+            text(node, "dismiss not-synced");
+        }
+        (fleet, hub, till)
+    }
+
+    /// A fleet whose level cannot rise, because a stopped member runs the previous release.
+    fn below_level() -> (Self, Node, Node) {
+        let (fleet, hub, till) = Self::form(|fleet, hub| {
+            let ticket = fleet.admin(hub, "invite --role reader").expect(0).stdout;
+            crate::support::old_member::add(hub, ticket.trim());
+        });
+        for node in [&hub, &till] {
+            // New hosts would wait for the stopped member.
+            text(node, "dismiss not-synced");
+        }
+        (fleet, hub, till)
+    }
+
+    fn form(before_till: impl FnOnce(&Self, &Node)) -> (Self, Node, Node) {
         let fleet = Self { home: tempfile::tempdir().expect("a directory") };
         run(["space", "init", "shop", "--out", &fleet.path("")]).expect(0);
         let hub = fleet.start("hub");
+        before_till(&fleet, &hub);
         let till = fleet.start("till");
         connect(&till, &hub);
         until("the hub has heard from the till", TIMEOUT, || {
@@ -38,11 +62,6 @@ impl Fleet {
                 .filter(|member| member["version"].is_string())
                 .any(|member| member["name"] == "till")
         });
-        for node in [&hub, &till] {
-            until("the fleet has formed", TIMEOUT, || warning(node, "not-synced").is_none());
-            // Empty hosts would look for further members for ten seconds.
-            text(node, "dismiss not-synced");
-        }
         (fleet, hub, till)
     }
 
@@ -437,8 +456,9 @@ fn replacing_the_keeper_accepts_a_prune_that_the_node_had_not_installed() {
     end_the_keepers_role_with("1h --keeper till");
 }
 
+/// Only for 0.8.0: at the level, a prune outlasts its keeper's role and needs no acceptance.
 fn end_the_keepers_role_with(policy: &str) {
-    let (fleet, hub, till) = Fleet::new();
+    let (fleet, hub, till) = Fleet::below_level();
     fleet.admin(&hub, "space retention 5s --grace 5s --yes --allow-stale").expect(0);
     text(&hub, "put first {} --confirm 1 --timeout 50s");
     text(&hub, "wait --timeout 50s");

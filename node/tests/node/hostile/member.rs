@@ -176,12 +176,15 @@ pub struct Member {
 impl Member {
     /// Joins the space `shop` of a node by its ticket; each number is another member.
     pub async fn join(node: &Client, name: &str, number: u8, role: Role) -> Self {
+        Self::join_with(&ticket(node, role).await, node, name, number).await
+    }
+
+    pub async fn join_with(ticket: &Ticket, node: &Client, name: &str, number: u8) -> Self {
         let seed = [number; 32];
-        let ticket = ticket(node, role).await;
         let identity = Identity::from_seed(&seed);
         let mut peer = Hostile::connect(seed, &address(node).await).await;
         let name = Label::new(name).expect("a label");
-        let request = JoinRequest::new(&ticket, &identity, name);
+        let request = JoinRequest::new(ticket, &identity, name);
         peer.ask(encode_message(&Request::Join(codec::encode(&request).into())));
         let answer = peer.answer().await.expect("an answer");
         let statements = match decode_message(&answer).expect("readable") {
