@@ -175,6 +175,10 @@ impl LossyBackend {
         disk.reserved_blocks += disk.free_blocks().map_or(missing, |free_blocks| free_blocks.min(missing));
     }
 
+    pub(crate) fn has_free_bytes(&self, bytes: usize) -> bool {
+        self.disk().free_blocks().is_none_or(|blocks| blocks >= bytes / BLOCK_BYTES)
+    }
+
     /// Frees the reserve. Returns true if there was one.
     pub(crate) fn free_reserve(&self) -> bool {
         std::mem::take(&mut self.disk().reserved_blocks) > 0

@@ -341,6 +341,11 @@ impl Generation {
         Ok(())
     }
 
+    /// Checkpoints the whole WAL, and commits a redb transaction even if it is empty.
+    pub(crate) fn checkpoint(&self) -> Result<(), StoreError> {
+        self.checkpoint_all(&mut self.writer(), &WriteBatch::default())
+    }
+
     /// Checkpoints the whole WAL.
     fn flush_wal(&self) -> Result<(), StoreError> {
         let mut writer = self.writer();

@@ -22,7 +22,7 @@ use crate::layout::Layout;
 use crate::pace::Throttle;
 use crate::pages::Header;
 use crate::platform;
-use crate::reserve::{self, Reserve};
+use crate::reserve::{self, RESERVE_BYTES, Reserve};
 
 /// Linux evicts only whole folios, which have up to this size.
 const FOLIO_BYTES_MAX: u64 = 2 << 20;
@@ -95,12 +95,24 @@ impl Medium {
     /// Returns true if a full disk has free space again. Tests with a real write, because the reported free space
     /// ignores quotas. Always true for a medium that is not a file.
     pub(crate) fn has_free_space(&self) -> bool {
+        self.can_write(FREE_SPACE_PROBE_BYTES)
+    }
+
+    /// Returns true if any checkpoint fits on the disk without the reserve.
+    pub(crate) fn has_room_for_checkpoint(&self) -> bool {
+        match &self.reserve {
+            Reserve::Simulated(disk) => disk.has_free_bytes(RESERVE_BYTES as usize),
+            _ => self.can_write(RESERVE_BYTES),
+        }
+    }
+
+    fn can_write(&self, bytes: u64) -> bool {
         let Some(on_file) = &self.file else {
             return true;
         };
         let mut path = on_file.path.clone().into_os_string();
         path.push(".room");
-        let tried = File::create(&path).and_then(|mut file| reserve::fill(&mut file, FREE_SPACE_PROBE_BYTES));
+        let tried = File::create(&path).and_then(|mut file| reserve::fill(&mut file, bytes));
         let removed = std::fs::remove_file(&path);
         tried.is_ok() && removed.is_ok()
     }

@@ -1,9 +1,9 @@
 //! Reserved disk space for commits that free space on a full disk.
 //!
 //! redb is copy-on-write: even a deletion writes new pages before it frees the old ones. On a full disk nothing could
-//! ever be deleted. A running node therefore keeps a ballast file next to its store. The file is removed when a
-//! space-freeing commit fails on a full disk. It is recreated, as large as possible, before the next ordinary commit,
-//! so that ordinary commits cannot consume the reserve.
+//! ever be deleted. A running node therefore keeps a ballast file next to its store. Once the disk has been full,
+//! a space-freeing commit removes the file. Before the next ordinary commit, the store checkpoints the WAL and recreates
+//! the file, as large as possible, so that ordinary commits cannot consume the reserve.
 //!
 //! Leaving a space and compaction are such commits. If the disk fills again before the file is back, the operator must
 //! free space before a start on XFS, or before a compaction on btrfs. Removing the file frees nothing while a file

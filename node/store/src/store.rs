@@ -39,6 +39,8 @@ pub struct RedbStore {
     shared: Arc<Shared>,
     /// Set when the last commit failed on a full disk. The next commit first probes for free space.
     full: bool,
+    /// Set from a commit that failed on a full disk until the disk has room for any checkpoint again.
+    is_short_of_space: bool,
     /// Set when the reserve was released for a space-freeing commit.
     reserve_released: bool,
 }
@@ -121,6 +123,7 @@ impl RedbStore {
         Ok(Self {
             shared: Arc::new(Shared::new(medium, settings, generation)),
             full: false,
+            is_short_of_space: false,
             reserve_released: false,
         })
     }
@@ -219,19 +222,33 @@ impl RedbStore {
     }
 
     fn try_commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
-        let mut generation = self.shared.current()?;
         if self.full && !self.shared.medium.has_free_space() {
             return Err(StoreError::Full);
         }
-        generation.wait_for_segment(batch);
+        self.shared.current()?.wait_for_segment(batch);
+        self.write(|generation| if batch.is_empty() { Ok(()) } else { generation.commit(batch) })
+    }
+
+    /// Takes the reserve back. Removals free nothing while they are in the WAL, and their checkpoint needs the reserve.
+    fn restore_reserve(&mut self) {
+        // redb reuses the pages that a transaction has freed only after the next one. The first attempt may only
+        // collect the failure of a background checkpoint.
+        for _ in 0..3 {
+            // A lasting failure is reported by a later commit.
+            let _ = self.write(Generation::checkpoint);
+        }
+        self.shared.medium.reserve.replenish();
+        self.is_short_of_space = !self.shared.medium.has_room_for_checkpoint();
+    }
+
+    /// Runs `operation` on a writable handle, and replaces the handle if that fails.
+    fn write(&self, operation: impl FnOnce(&Generation) -> Result<(), StoreError>) -> Result<(), StoreError> {
+        let mut generation = self.shared.current()?;
         if !generation.accepts_commits() {
             self.shared.recover(&generation)?;
             generation = self.shared.current()?;
         }
-        if batch.is_empty() {
-            return Ok(());
-        }
-        catch_panic(|| generation.commit(batch)).inspect_err(|_| {
+        catch_panic(|| operation(&generation)).inspect_err(|_| {
             generation.note_failure();
             // The batch has failed even if recovery succeeds. If recovery fails, the next commit retries it.
             let _ = self.shared.recover(&generation);
@@ -465,13 +482,16 @@ impl Store for RedbStore {
         let shared = Arc::clone(&self.shared);
         let mut failed_reads = lock(&shared.writing);
         if !batch.frees_space() && std::mem::take(&mut self.reserve_released) {
-            shared.medium.reserve.replenish();
+            self.restore_reserve();
         }
         let mut done = self.try_commit(batch);
-        if done == Err(StoreError::Full) && batch.frees_space() && shared.medium.reserve.release() {
+        self.is_short_of_space |= done == Err(StoreError::Full);
+        if self.is_short_of_space && batch.frees_space() && shared.medium.reserve.release() {
             self.full = false;
             self.reserve_released = true;
-            done = self.try_commit(batch);
+            if done == Err(StoreError::Full) {
+                done = self.try_commit(batch);
+            }
         }
         if done.is_ok() {
             *failed_reads = 0;

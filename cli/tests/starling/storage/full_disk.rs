@@ -135,13 +135,17 @@ fn a_full_disk_allows_compaction_and_leaving_a_space() {
     until("the node serves", Duration::from_secs(30), || {
         node.run(&["space", "create", "shop"]).code == Some(0)
     });
-    node.fill().1.expect(9);
+    let (first, refused) = node.fill();
+    refused.expect(9);
     node.run(&["compact"]).expect(0);
     node.run(&["space", "leave", "--yes", "--force"]).expect(0);
     until("a space can be made again", Duration::from_secs(30), || {
         node.run(&["space", "create", "next"]).code == Some(0)
     });
     node.run(&["put", "after", "{}"]).expect(0);
+    // That is more than the WAL holds, so the store has reused the space.
+    let (written, _) = node.fill();
+    assert!(written > first / 2, "{written} documents after {first}");
     let faults = log().lines().filter(|line| line.contains("store_fault")).count();
     assert!(faults < 60, "{}", log());
 }

@@ -286,6 +286,39 @@ fn the_reserve_lets_a_full_store_be_emptied_and_shrunk() {
     );
 }
 
+/// The removals fit into the WAL, so they free nothing before a checkpoint, which needs the reserve.
+#[test]
+fn a_full_store_reuses_the_space_of_removed_rows() {
+    let large = |number: u32| {
+        let mut batch = WriteBatch::default();
+        batch.put(Table::Deltas, row(number).0, vec![number as u8; 150_000]);
+        batch
+    };
+    for (checkpointing, frees_twice) in
+        [Checkpointing::InTurn, Checkpointing::Beside].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let disk = LossyBackend::new();
+        let options = StoreOptions { checkpointing, ..StoreOptions::create(StoreId([5; 16])) };
+        let mut store = RedbStore::simulated(disk.clone(), options).unwrap();
+        store.keep_reserve();
+        disk.limit_capacity(3 * RESERVE_BYTES as usize);
+        let written = (0..).take_while(|number| store.commit(&large(*number)).is_ok()).count() as u32;
+        let mut removed = WriteBatch::default();
+        removed.free_space();
+        if frees_twice {
+            removed.remove(Table::Deltas, row(0).0);
+            store.commit(&removed).unwrap();
+            store.commit(&rows(1_000..1_001)).unwrap();
+        }
+        (0..written).for_each(|number| removed.remove(Table::Deltas, row(number).0));
+        store.commit(&removed).unwrap();
+        for number in 0..written / 2 {
+            let done = store.commit(&large(number));
+            assert_eq!(done, Ok(()), "{number} of {written}, {checkpointing:?}, {frees_twice}");
+        }
+    }
+}
+
 /// Writes are scattered like the rows of many documents: each small commit changes a page in every table.
 #[test]
 fn the_reserve_covers_a_checkpoint_of_scattered_writes() {
