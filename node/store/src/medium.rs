@@ -95,26 +95,24 @@ impl Medium {
     /// Returns true if a full disk has free space again. Tests with a real write, because the reported free space
     /// ignores quotas. Always true for a medium that is not a file.
     pub(crate) fn has_free_space(&self) -> bool {
-        self.can_write(FREE_SPACE_PROBE_BYTES)
-    }
-
-    /// Returns true if any checkpoint fits on the disk without the reserve.
-    pub(crate) fn has_room_for_checkpoint(&self) -> bool {
-        match &self.reserve {
-            Reserve::Simulated(disk) => disk.has_free_bytes(RESERVE_BYTES as usize),
-            _ => self.can_write(RESERVE_BYTES),
-        }
-    }
-
-    fn can_write(&self, bytes: u64) -> bool {
         let Some(on_file) = &self.file else {
             return true;
         };
         let mut path = on_file.path.clone().into_os_string();
         path.push(".room");
-        let tried = File::create(&path).and_then(|mut file| reserve::fill(&mut file, bytes));
+        let tried = File::create(&path).and_then(|mut file| reserve::fill(&mut file, FREE_SPACE_PROBE_BYTES));
         let removed = std::fs::remove_file(&path);
         tried.is_ok() && removed.is_ok()
+    }
+
+    /// Returns true if a checkpoint may need the reserve. A user's disk quota does not show here.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        match (&self.file, &self.reserve) {
+            (Some(on_file), _) => rustix::fs::fstatvfs(&on_file.file)
+                .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < RESERVE_BYTES),
+            (None, Reserve::Simulated(disk)) => !disk.has_free_bytes(RESERVE_BYTES as usize),
+            (None, _) => false,
+        }
     }
 
     /// Evicts the file from the page cache. After a failed sync, Linux marks pages clean that never reached the disk,

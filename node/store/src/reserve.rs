@@ -1,8 +1,8 @@
 //! Reserved disk space for commits that free space on a full disk.
 //!
 //! redb is copy-on-write: even a deletion writes new pages before it frees the old ones. On a full disk nothing could
-//! ever be deleted. A running node therefore keeps a ballast file next to its store. Once the disk has been full,
-//! a space-freeing commit removes the file. Before the next ordinary commit, the store checkpoints the WAL and recreates
+//! ever be deleted. A running node therefore keeps a ballast file next to its store. On a nearly full disk, a
+//! space-freeing commit removes the file. Before the next ordinary commit, the store checkpoints the WAL and recreates
 //! the file, as large as possible, so that ordinary commits cannot consume the reserve.
 //!
 //! Leaving a space and compaction are such commits. If the disk fills again before the file is back, the operator must

@@ -39,8 +39,6 @@ pub struct RedbStore {
     shared: Arc<Shared>,
     /// Set when the last commit failed on a full disk. The next commit first probes for free space.
     full: bool,
-    /// Set from a commit that failed on a full disk until the disk has room for any checkpoint again.
-    is_short_of_space: bool,
     /// Set when the reserve was released for a space-freeing commit.
     reserve_released: bool,
 }
@@ -123,7 +121,6 @@ impl RedbStore {
         Ok(Self {
             shared: Arc::new(Shared::new(medium, settings, generation)),
             full: false,
-            is_short_of_space: false,
             reserve_released: false,
         })
     }
@@ -230,7 +227,7 @@ impl RedbStore {
     }
 
     /// Takes the reserve back. Removals free nothing while they are in the WAL, and their checkpoint needs the reserve.
-    fn restore_reserve(&mut self) {
+    fn restore_reserve(&self) {
         // redb reuses the pages that a transaction has freed only after the next one. The first attempt may only
         // collect the failure of a background checkpoint.
         for _ in 0..3 {
@@ -238,7 +235,6 @@ impl RedbStore {
             let _ = self.write(Generation::checkpoint);
         }
         self.shared.medium.reserve.replenish();
-        self.is_short_of_space = !self.shared.medium.has_room_for_checkpoint();
     }
 
     /// Runs `operation` on a writable handle, and replaces the handle if that fails.
@@ -485,11 +481,14 @@ impl Store for RedbStore {
             self.restore_reserve();
         }
         let mut done = self.try_commit(batch);
-        self.is_short_of_space |= done == Err(StoreError::Full);
-        if self.is_short_of_space && batch.frees_space() && shared.medium.reserve.release() {
+        let is_full = done == Err(StoreError::Full);
+        if batch.frees_space()
+            && (is_full || shared.medium.is_nearly_full())
+            && shared.medium.reserve.release()
+        {
             self.full = false;
             self.reserve_released = true;
-            if done == Err(StoreError::Full) {
+            if is_full {
                 done = self.try_commit(batch);
             }
         }

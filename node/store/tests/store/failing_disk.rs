@@ -286,7 +286,8 @@ fn the_reserve_lets_a_full_store_be_emptied_and_shrunk() {
     );
 }
 
-/// The removals fit into the WAL, so they free nothing before a checkpoint, which needs the reserve.
+/// The removals fit into the WAL, so they free nothing before a checkpoint, which needs the reserve. If the store frees
+/// space twice, no commit fails before the second time.
 #[test]
 fn a_full_store_reuses_the_space_of_removed_rows() {
     let large = |number: u32| {
