@@ -79,16 +79,15 @@ impl Backend {
             return None;
         }
         let has_room = space.bytes_max.is_none_or(|quota| space.bytes < quota);
-        let rate =
-            self.sync_rates.measure(space.id, self.host.clock.uptime(), space.changes).filter(|_| has_room);
+        let changes = space.uncut_changes;
+        let rate = self.sync_rates.measure(space.id, self.host.clock.uptime(), changes).filter(|_| has_room);
         let sources =
             members.iter().filter(|member| member.connected).filter_map(|member| member.last_word.as_ref());
         let mut progress = SyncProgress::default();
         progress.space = space.id.to_string();
-        progress.changes = space.changes;
-        progress.total = sources.map(|heartbeat| heartbeat.changes.max(space.changes)).max();
-        let seconds_left =
-            progress.total.zip(rate).map(|(total, rate)| (total - space.changes) as f64 / rate);
+        progress.changes = changes;
+        progress.total = sources.map(|heartbeat| heartbeat.changes.max(changes)).max();
+        let seconds_left = progress.total.zip(rate).map(|(total, rate)| (total - changes) as f64 / rate);
         progress.left_ms =
             seconds_left.and_then(|left| Duration::try_from_secs_f64(left).ok()).map(report::millis);
         Some(progress)

@@ -81,7 +81,8 @@ impl Space {
     }
 
     fn may_hide_changes(&self, document: &DocumentName) -> bool {
-        self.charter.revision() > 0 || self.forks.affects(document)
+        // Findings outlast a proof that was pruned or set aside, until a review clears them.
+        self.charter.revision() > 0 || self.forks.affects(document) || self.review.findings.has(document)
     }
 }
 

@@ -378,3 +378,25 @@ fn a_serial_number_that_an_erased_document_shares_with_another_loses_neither() {
         mesh.assert_shown(&[0, 1, 2], space, name, Some(r#"{"x":1}"#));
     }
 }
+
+#[test]
+fn erasing_a_cut_branch_leaves_every_remaining_change_counted() {
+    let (mut mesh, space) = leaked(3, 3, &[]);
+    let rogue = Rogue::of(&mesh.nodes[2], space, 7);
+    for value in ["left", "right"] {
+        let change = rogue.change(1, 1, &[], vec![put("x", value)]);
+        mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("config", &[&change]));
+    }
+    let cut = |mesh: &mut Mesh| match mesh.request(0, starling_crdt::replica::LocalRequest::Status) {
+        Ok(starling_crdt::replica::Reply::Status(status)) => {
+            status.spaces[0].changes - status.spaces[0].uncut_changes
+        }
+        other => panic!("{other:?}"),
+    };
+    wait(&mut mesh, 5);
+    assert_eq!(cut(&mut mesh), 1);
+    mesh.erase(0, space, "config");
+    wait(&mut mesh, 60);
+    assert_erased(&mut mesh, &[0, 1], space, "hunter2");
+    assert_eq!(cut(&mut mesh), 0);
+}
