@@ -7,7 +7,8 @@
 #   SMOKE_RUNS     instead: how many fresh runs, however long they take, so that the end does not depend on the
 #                  machine's speed
 #   SMOKE_FROM     the first fresh seed, so that the same ones can be run again; default: any
-#   SMOKE_REPEAT   run only every Nth scenario twice, counted from SMOKE_FROM; default 1
+#   SMOKE_REPEAT   run only every Nth scenario twice, counted from SMOKE_FROM; default 1. The other regression
+#                  scenarios are left to `cargo test`
 #   STARLING_SIM   the binary to use instead of building one
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit 1
@@ -61,9 +62,11 @@ judge() { # TURN RUNS
 mapfile -t files < <(printf '%s\n' simulations/scenarios/*.toml simulations/regressions/*.toml | grep -v '\*')
 ((${#files[@]} >= 12)) || fail "only ${#files[@]} scenarios where at least 12 are shipped"
 
-number=${SMOKE_FROM:-0} repeated=0
+number=${SMOKE_FROM:-0} once=0 repeated=0
 for file in "${files[@]}"; do
     if ((number++ % ${SMOKE_REPEAT:-1})); then
+        [[ $file != simulations/regressions/* ]] || continue
+        once=$((once + 1))
         simulate first "$file"
         judge first 1
         continue
@@ -78,7 +81,7 @@ for file in "${files[@]}"; do
         fail "two runs of $file gave different traces"
     fi
 done
-printf '%d scenarios, %d of them twice: %s\n' "${#files[@]}" "$repeated" "$( ((failed)) && echo 'not all well' || echo 'held, with equal traces')"
+printf '%d scenarios, %d of them twice: %s\n' $((once + repeated)) "$repeated" "$( ((failed)) && echo 'not all well' || echo 'held, with equal traces')"
 
 if [[ $fresh_runs == 0 || (-z $fresh_runs && $fresh_seconds == 0) ]]; then
     echo "fresh seeds: not asked for"
