@@ -81,7 +81,7 @@ fn draw(scenario: &Scenario, kind: Option<Kind>, draws: &mut RandomStream) -> Ve
 }
 
 /// Upgrades a host at a random time, but before any procedure runs on it: those of the old release are not under test.
-/// Its backups may still be old.
+/// Its backups may still be old. The upgrade also precedes any erasure, which needs the space's level to have risen.
 fn add_upgrade(steps: &mut Vec<Step>, node: usize, scenario: &Scenario, draws: &mut RandomStream) {
     if steps.iter().any(|step| (step.kind, step.on) == (Kind::Upgrade, node)) {
         return;
@@ -89,6 +89,7 @@ fn add_upgrade(steps: &mut Vec<Step>, node: usize, scenario: &Scenario, draws: &
     let needs_it = |step: &&Step| {
         step.on == node && !matches!(step.kind, Kind::Backup | Kind::Copy)
             || step.by == node && step.kind.uses_member()
+            || step.kind == Kind::Erase
     };
     let at = Span(draws.below(steps.iter().find(needs_it).map_or(scenario.duration, |step| step.at).0));
     let step = Step { is_drawn: true, ..Step::new(Kind::Upgrade, at, node) };
@@ -115,5 +116,16 @@ mod tests {
             kinds.extend(plan.iter().map(|step| step.kind));
         }
         assert_eq!(kinds.len(), 10, "{kinds:?}");
+    }
+
+    #[test]
+    fn every_host_is_upgraded_before_an_erasure() {
+        let loaded = load_text("t", "extends = 'retention-drill'", None).expect("it loads");
+        for seed in (1..=50).chain([667_317_292]) {
+            let plan = steps(&loaded.scenario, seed, Some(Upgrade));
+            let before = plan.iter().take_while(|step| step.kind != Kind::Erase);
+            let upgrades = before.filter(|step| step.kind == Kind::Upgrade).count();
+            assert_eq!(upgrades, loaded.scenario.nodes().len(), "seed {seed}");
+        }
     }
 }
