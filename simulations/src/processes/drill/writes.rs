@@ -42,7 +42,8 @@ impl<'a> Writer<'a> {
         match self.step.kind {
             Kind::Insert if !self.has(Place::List) => Kind::Set,
             Kind::Splice if !self.has(Place::Text) => Kind::Set,
-            Kind::Resolve | Kind::Patch | Kind::Edit if self.present.is_none() => Kind::Put,
+            Kind::Resolve if !self.has(Place::Name) => Kind::Put,
+            Kind::Patch | Kind::Edit if self.present.is_none() => Kind::Put,
             kind => kind,
         }
     }
@@ -73,7 +74,7 @@ impl<'a> Writer<'a> {
                 let command = ["set", name, "/flag", &json!(word).to_string(), "--always"];
                 self.single(site, &command, Edit::Always(Place::Flag, Atom::Word(word.into()))).await
             }
-            Kind::Resolve if self.present.is_some() => self.set(site, "resolve", Place::Name).await,
+            Kind::Resolve if self.has(Place::Name) => self.set(site, "resolve", Place::Name).await,
             Kind::Patch if self.present.is_some() => self.patch(site).await,
             Kind::Edit if self.present.is_some() => self.edit(site, agreement).await,
             Kind::Rm if self.present.is_none() => Ok(Vec::new()),
