@@ -251,10 +251,7 @@ impl Agreement {
         if !site.fleet.is_old(node) {
             self.check_guard(node, Needs::Sync, &output);
         }
-        if output.is_refused_as_stale() {
-            return site.attempt_in(node, space, &[command, &["--allow-stale"]].concat()).await;
-        }
-        Ok(output)
+        site.repeat_if_stale((node, space), command, output).await
     }
 
     /// Waits for a condition, or ends the drill with `fault` as the description of `node`.

@@ -389,6 +389,19 @@ impl<'a> Site<'a> {
         self.log(&[":"]);
     }
 
+    /// Runs a command again with `--allow-stale` if its output asks for that.
+    pub(super) async fn repeat_if_stale(
+        &self,
+        (node, space): (usize, usize),
+        command: &[&str],
+        output: Output,
+    ) -> Result<Output, Halt> {
+        if output.is_refused_as_stale() {
+            return self.attempt_in(node, space, &[command, &["--allow-stale"]].concat()).await;
+        }
+        Ok(output)
+    }
+
     pub(super) fn unused_path(&mut self, name: &str) -> String {
         self.files += 1;
         text(&self.sandbox.path(&format!("{name}-{}", self.files)))

@@ -107,7 +107,11 @@ impl Documents {
         let allowed: &[Exit] = if self.incomplete.contains(&step.space) { &[Exit::NotFound] } else { &[] };
         let output = match earlier {
             Some(_) => agreement.attempt_listing(site, (step.on, step.space), &command).await?,
-            None => site.attempt_in(step.on, step.space, &command).await?,
+            None => {
+                // Before its first sync, a restored host cannot tell whether a version that it lacks exists.
+                let output = site.attempt_in(step.on, step.space, &command).await?;
+                site.repeat_if_stale((step.on, step.space), &command, output).await?
+            }
         };
         if output.succeeded_or(allowed)?.is_success() {
             record.log.observe(&mut record.versions[side], then.as_ref());
