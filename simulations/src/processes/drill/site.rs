@@ -402,6 +402,12 @@ impl<'a> Site<'a> {
         Ok(output)
     }
 
+    /// The `--prefix` with which a host selects the names that start with `text`.
+    pub(super) fn prefix(&self, node: usize, text: &str) -> String {
+        // Only for 0.8.0: it takes `*` literally.
+        if self.fleet.is_old(node) { text.to_owned() } else { format!("{text}*") }
+    }
+
     pub(super) fn unused_path(&mut self, name: &str) -> String {
         self.files += 1;
         text(&self.sandbox.path(&format!("{name}-{}", self.files)))

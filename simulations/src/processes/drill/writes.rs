@@ -80,7 +80,7 @@ impl<'a> Writer<'a> {
             Kind::Rm if self.present.is_none() => Ok(Vec::new()),
             Kind::Rm if self.draws.below(2) == 0 => self.single(site, &["rm", name], Edit::Delete).await,
             Kind::Rm => {
-                let prefix = format!("{name}*");
+                let prefix = site.prefix(self.step.on, name);
                 let command = ["rm", "--prefix", &prefix, "--yes", "--output", "json"];
                 let output =
                     agreement.attempt_listing(site, (self.step.on, self.step.space), &command).await?;

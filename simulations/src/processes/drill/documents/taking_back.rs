@@ -96,7 +96,7 @@ impl Documents {
         let side = agreement.side(step.on);
         let record = self.records.entry((step.space, document.clone())).or_default();
         let recent = record.recent(step, side);
-        let prefix = format!("{document}*");
+        let prefix = site.prefix(step.on, &document);
         let (command, then) = match (&earlier, &recent) {
             (Some((time, then)), _) => (vec!["revert", "--prefix", &prefix, "--to", time, "--yes"], then),
             (None, Some((_, Handle::Change(change), then))) => {
