@@ -123,8 +123,8 @@ mod tests {
         let loaded = load_text("t", "extends = 'retention-drill'", None).expect("it loads");
         for seed in (1..=50).chain([667_317_292]) {
             let plan = steps(&loaded.scenario, seed, Some(Upgrade));
-            let before = plan.iter().take_while(|step| step.kind != Kind::Erase);
-            let upgrades = before.filter(|step| step.kind == Kind::Upgrade).count();
+            let erasure = plan.iter().position(|step| step.kind == Kind::Erase).expect("the plan erases");
+            let upgrades = plan[..erasure].iter().filter(|step| step.kind == Kind::Upgrade).count();
             assert_eq!(upgrades, loaded.scenario.nodes().len(), "seed {seed}");
         }
     }
