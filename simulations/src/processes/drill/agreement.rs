@@ -239,6 +239,29 @@ impl Agreement {
         }
     }
 
+    /// Runs a command that needs a current copy. Only a host that is cut off with an old copy may refuse it as stale.
+    /// Any other host may still be finishing its first sync, and must accept the command once it is ready.
+    pub(super) async fn attempt_when_current(
+        &self,
+        site: &Site<'_>,
+        (node, space): (usize, usize),
+        command: &[&str],
+    ) -> Result<Output, Halt> {
+        let output = site.attempt_in(node, space, command).await?;
+        if !output.is_refused_as_stale() || self.is_unaware(node) {
+            return Ok(output);
+        }
+        self.until(node, "does not become ready", async || site.is_ready(node).await).await?;
+        let output = site.attempt_in(node, space, command).await?;
+        if output.is_refused_as_stale() {
+            return Err(Halt::stuck(
+                node,
+                format!("refuses `{}` as stale although it is ready", output.verb()),
+            ));
+        }
+        Ok(output)
+    }
+
     /// Runs a command that lists documents. A restored host must refuse it, and then gets `--allow-stale`.
     pub(super) async fn attempt_listing(
         &self,
@@ -246,7 +269,7 @@ impl Agreement {
         (node, space): (usize, usize),
         command: &[&str],
     ) -> Result<Output, Halt> {
-        let output = site.attempt_in(node, space, command).await?;
+        let output = self.attempt_when_current(site, (node, space), command).await?;
         // Only for 0.8.0: it lists what it has.
         if !site.fleet.is_old(node) {
             self.check_guard(node, Needs::Sync, &output);

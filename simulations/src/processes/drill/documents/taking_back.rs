@@ -55,7 +55,7 @@ impl Documents {
             Handle::Unit(unit) => vec!["undo", unit],
             Handle::Change(change) => vec!["undo", change, "--doc", &document],
         };
-        let output = site.attempt_in(step.on, step.space, &command).await?;
+        let output = agreement.attempt_when_current(site, (step.on, step.space), &command).await?;
         agreement.check_guard(step.on, Needs::Sync, &output);
         let is_missing = self.incomplete.contains(&step.space) && output.code == Some(Exit::NotFound as i32);
         if is_missing || output.is_refused_as_stale() {
@@ -109,7 +109,7 @@ impl Documents {
             Some(_) => agreement.attempt_listing(site, (step.on, step.space), &command).await?,
             None => {
                 // Before its first sync, a restored host cannot tell whether a version that it lacks exists.
-                let output = site.attempt_in(step.on, step.space, &command).await?;
+                let output = agreement.attempt_when_current(site, (step.on, step.space), &command).await?;
                 site.repeat_if_stale((step.on, step.space), &command, output).await?
             }
         };
